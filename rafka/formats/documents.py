@@ -128,11 +128,11 @@ class Scanner:
         return added > 0
 
 
-def documents(text: Iterable[bytes]) -> Iterator[Document]:
-    """Yield each top-level value, or its elements if it is an array. Raises InputError."""
+def documents(text: Iterable[bytes], *, splits_arrays: bool = True) -> Iterator[Document]:
+    """Yield each top-level value, or with `splits_arrays` the elements of an array. Raises InputError."""
     scanner = Scanner(text)
     while scanner.peek():
-        if not scanner.take("["):
+        if not (splits_arrays and scanner.take("[")):
             yield scanner.document()
             continue
         while not scanner.take("]"):

@@ -21,7 +21,14 @@ SECRET = "made-up-secret"
 def test_a_connector_is_created_edited_paused_repaired_and_deleted(java, tmp_path):
     def succeeds(page, button, **fields):
         """Press until the worker accepts: it refuses changes during a rebalance."""
-        until(lambda: page.press(button, **fields).status == 200, button, PATIENCE_S)
+
+        def is_done():
+            answer = page.press(button, **fields)
+            if button in answer.forms and answer.status == 409:  # a confirmation counts once
+                answer = answer.press(button)
+            return answer.status == 200
+
+        until(is_done, button, PATIENCE_S)
 
     def detail_with(*states):
         """Return the connector's page once it shows these states of the connector and its task."""

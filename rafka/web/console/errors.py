@@ -24,7 +24,7 @@ from rafka.web.console.page import PageError, PageRequest
 
 T = TypeVar("T")
 TITLES = {403: "Not allowed", 404: "Not found", 501: "Not supported", 503: "Not available"}
-PART_TIMEOUTS = 1.5
+PART_TIMEOUTS = 2
 """How long a page waits for one of its parts, in request timeouts."""
 MISSING = (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.TRANSACTIONAL_ID_NOT_FOUND)
 

@@ -36,6 +36,7 @@ INT32_MAX, INT64_MAX = (1 << 31) - 1, (1 << 63) - 1
 NAME_CHARS_MAX = 8000
 """In UTF-8, such a text still fits a string of Kafka's protocol."""
 NOTICES_MAX = 32
+ANSWERS_MAX, ANSWER_CHARS = 1000, 100
 HEADERS = {
     "content-security-policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
     "connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
@@ -268,10 +269,9 @@ class PageRequest:
             path.removeprefix(self.state.root), **{**self.request.query_params, "done": None, **changes}
         )
 
-    def render(
-        self, template: str, status: int = 200, /, *, grant: Grant | None = None, **values: Any
-    ) -> Response:
-        """Fill in a template. It offers a change if `may(OPERATION)`, which `grant` decides where it is known."""
+    def render(self, template: str, status: int = 200, /, **values: Any) -> Response:
+        """Fill in a template. It offers a change if `may(OPERATION)`, which the value `grant` decides, if given."""
+        grant: Grant | None = values.get("grant")
         notice = self.login.notices.get(self.content("done"), "") if self.login else ""
         may_change = not self.settings.is_read_only
 
@@ -304,17 +304,21 @@ class PageRequest:
         """Return the page that asks the user to confirm a change, or None if exactly this change is confirmed.
 
         The answer posts the same form again, so a handler looks at the cluster and calls this both times. If it
-        would show anything else the second time, it asks again. `table` is a header row followed by data rows.
+        would show anything else the second time, it asks again, and an answer counts only once. `table` is a header
+        row followed by data rows.
 
         Where a figure may move meanwhile, as the number of records does, `basis` is what must stay the same
         instead, and `plan` has further fields to post, which say how far the confirmed change reaches.
         """
+        answer = str(self.form.get("confirmed", ""))[:ANSWER_CHARS]
         shown = repr((self.path, action, (effect, table) if basis is None else basis))
         # The key keeps a basis with a secret from being guessed.
         seal = hmac.new(self.state.seal_key, shown.encode(errors="replace"), "sha256").hexdigest()
-        if self.form.get("confirmed") == seal:
+        is_repeated = answer in self.session.answers
+        if answer.partition(".")[0] == seal and not is_repeated:
+            remember(self.session.answers, answer, None, ANSWERS_MAX)
             return None
-        own = {**(plan or {}), "confirmed": seal}
+        own = {**(plan or {}), "confirmed": f"{seal}.{secrets.token_hex(8)}"}
         fields = [
             (name, value)
             for name, value in self.form.multi_items()
@@ -330,6 +334,7 @@ class PageRequest:
             back=back,
             table=table,
             is_outdated=is_outdated,
+            is_repeated=is_repeated,
         )
 
 

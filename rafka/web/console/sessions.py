@@ -11,15 +11,15 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from functools import cached_property
 from math import inf
-from typing import Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate, ParamSpec, TypeVar
 
 import attrs
 
 from rafka.client.aio import Producer
-from rafka.client.errors import AuthenticationFailed
+from rafka.client.errors import AuthenticationFailed, ClientError, Unanswered
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
-from rafka.client.script import Steps, call, persist
+from rafka.client.script import RequestStep, Steps, call, persist
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import RafkaError
 from rafka.core.message import Message
@@ -41,6 +41,24 @@ TRANSACTION_MS = 300_000
 PRODUCER_BUFFER_BYTES = 16 << 20
 
 
+def with_another_broker(script: Steps[T]) -> Steps[T]:
+    """Run a script, and repeat once each request for any broker that gets no answer. The client then takes another."""
+    reply: Any = None
+    while True:
+        try:
+            step = script.throw(reply) if isinstance(reply, ClientError) else script.send(reply)
+        except StopIteration as end:
+            result: T = end.value
+            return result
+        for _ in range(2 if isinstance(step, RequestStep) and step.node is None else 1):
+            try:
+                reply = yield step
+            except ClientError as error:
+                reply = error
+            if not isinstance(reply, Unanswered):
+                break
+
+
 class ConsoleAdmin(ScriptAdmin):
     """An admin client that retries only as long as a person will wait.
 
@@ -57,7 +75,8 @@ class ConsoleAdmin(ScriptAdmin):
         """Run a script with the known metadata and these arguments, and retry it briefly after retriable errors."""
         limit_ms = self.machine.settings.request_timeout_ms // 8
         return await self.run(
-            persist(lambda: script(self.topology, *args, **named), limit_ms=limit_ms), "the request"
+            persist(lambda: with_another_broker(script(self.topology, *args, **named)), limit_ms=limit_ms),
+            "the request",
         )
 
     async def call(self, request: Message, response: type[R], node: int | None = None) -> R:
@@ -119,6 +138,8 @@ class ConsoleSession:
     """The CSRF token that each form must send back."""
     notices: dict[str, str] = attrs.Factory(dict)
     """The messages that report completed changes, by the id in the redirect's link."""
+    answers: dict[str, None] = attrs.Factory(dict)
+    """The latest confirmations that have been used."""
     uploads: dict[str, KeptFile] = attrs.Factory(dict)
     """The files that wait for the user's confirmation, by id."""
     rates: dict[tuple[str, str], RateHistory] = attrs.Factory(dict)

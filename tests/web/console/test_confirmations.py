@@ -167,7 +167,7 @@ def test_a_reset_counts_only_records_that_exist_and_names_its_time(broker, admin
 
 
 def test_an_upload_shows_how_its_file_was_read_and_is_sent_once(broker, console, topic):
-    question = console.go(f"/topics/{topic}/produce").press("Send file", file=("a.jsonl", b"[1, 2]\n"))
+    question = console.go(f"/topics/{topic}/produce").press("Send file", file=("a.json", b"[1, 2]\n"))
     assert (question.values, broker.records(topic)) == (["1", "2"], [])
     assert "Sent 2 records" in question.press("Send records").text
     assert "was sent already" in question.press("Send records").text
@@ -202,3 +202,35 @@ def test_an_upload_that_the_broker_refuses_late_leaves_no_record(broker, console
 def test_json_that_is_no_json_is_not_produced(broker, console, topic):
     page = console.go(f"/topics/{topic}/produce").press("Send record", value="NaN", value_encoding="json")
     assert ("not valid JSON" in page.text, broker.records(topic)) == (True, [])
+
+
+def test_each_json_line_is_one_record_even_if_it_is_an_array(console, topic):
+    question = console.go(f"/topics/{topic}/produce").press("Send file", file=("a.jsonl", b"[1,2]\n[3,4]\n"))
+    assert question.values == ["[1,2]", "[3,4]"]
+
+
+def test_a_topic_that_has_got_records_since_the_question_stays(broker, post, topic):
+    question = post(f"/topics/{topic}/delete")
+    broker.produce(topic, b"unseen")
+    assert OUTDATED in question.press("Delete topic").text
+    assert broker.records(topic) == [(None, b"unseen")]
+
+
+def test_every_setting_that_deletes_records_counts_them_and_asks_again_for_more(broker, admin, post, topic):
+    def change(name, value):
+        return post(f"/topics/{topic}/settings", name=name, value=value)
+
+    question = change("retention.ms", "1d")
+    broker.produce(topic, ("k", "v"), partition=0, timestamp=int(time.time() - 3 * 86_400) * 1000)
+    assert OUTDATED in question.press("Change setting").text
+    assert "Now, that is up to 69 B by size." in change("retention.bytes", "1").text
+    admin.alter_configs(topic, {"cleanup.policy": "compact", "retention.ms": "86400000"})
+    assert "up to 1 record" in change("cleanup.policy", "delete").text
+
+
+def test_a_confirmation_counts_once(broker, post, topic):
+    broker.produce(topic, b"a", partition=0)
+    question = post(f"/topics/{topic}/0/0/again")
+    question.press("Produce again")
+    assert "confirmed this once already" in question.press("Produce again").text
+    assert len(broker.records(topic)) == 2

@@ -8,11 +8,17 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 import rafka.testing
-from rafka.client import Admin, TopicPartition
+from rafka.client import Admin, Producer, TopicPartition
+from rafka.client.errors import Unanswered
 from rafka.client.reports.lineage.divergence import DivergenceKind, ProgramDivergence, mark_diverged
 from rafka.client.reports.pipelines import STATUS_TOPIC, ConnectorStatus
+from rafka.client.script import call
+from rafka.core.api.metadata_request import MetadataRequest
+from rafka.core.api.metadata_response import MetadataResponse
+from rafka.web.console.sessions import with_another_broker
 from tests.cli.command import in_process
 from tests.cli.process import until
+from tests.process.cluster import ProcessCluster
 from tests.web.console import flows
 from tests.web.console.support import commit, console_of
 from tests.web.support import served
@@ -44,6 +50,40 @@ def test_the_lag_that_a_source_had_before_it_lost_its_database_is_not_shown(brok
     report(broker, "cut-off", "source", "waiting", 0)
     assert "lag unknown" in console.go("/connectors", q="cut-off").text
     assert console.go("/lineage", q="cut-off").rows[0][2:4] == ["waiting", "–"]
+
+
+def test_a_pipeline_whose_reports_are_overdue_is_not_called_running(broker, console):
+    status = ConnectorStatus(
+        "killed", "source", "x", state="running", reported_ms=int(time.time() - 30) * 1000
+    )
+    broker.produce(STATUS_TOPIC, (status.key, status.encode()))
+    assert console.go("/connectors", q="killed").rows[0][2] in ("overdue", "silent")
+
+
+def test_a_request_for_any_broker_goes_to_another_if_the_first_does_not_answer():
+    script = with_another_broker(call(MetadataRequest(), MetadataResponse))
+    step = next(script)
+    assert script.throw(Unanswered("frozen")) == step
+    with pytest.raises(Unanswered):
+        script.throw(Unanswered("frozen too"))
+
+
+@pytest.mark.long
+def test_a_frozen_broker_that_is_not_fenced_yet_leaves_the_rest_of_a_page(tmp_path):
+    settings = {"broker.session.timeout.ms": "600000", "replica.lag.time.max.ms": "600000"}
+    with ProcessCluster(tmp_path, settings) as cluster, console_of(cluster, timeout_ms=8000) as console:
+        cluster.create("spread", 3, 1)
+        with Producer(cluster.bootstrap) as producer:
+            for partition in range(3):
+                producer.send("spread", b"x", partition=partition)
+        commit(cluster, "reader", {("spread", partition): 0 for partition in range(3)})
+        node = str(min({1, 2, 3} - {cluster.coordinator("reader"), cluster.leader()}))
+        cluster("pause", node)
+        try:
+            until(lambda: "Lag ≥ 2" in console.go("/group", id="reader").text, "the lag is partial", 180)
+            until(lambda: "On disk ≥" in console.go("/").text, "the size is partial", 180)
+        finally:
+            cluster("resume", node)
 
 
 def test_a_diverged_pipeline_says_so_without_the_error_that_it_has_recovered_from(broker, console):
@@ -104,5 +144,8 @@ def test_a_partition_without_a_leader_makes_no_sum_look_whole():
         until(lambda: "≥ 2" in console.go("/groups").text, "the lag is partial")
         assert console.go("/lineage", focus="group:reader").rows[0][3] == "–"
         until(lambda: "1 topic could not be measured" in console.go("/rates").text, "the rate is partial")
+        assert (
+            "has no leader" in console.go("/topics/spread/produce").press("Send file", ("a.txt", b"a")).text
+        )
         page = console.go("/transactions", hanging="on")
         assert (page.status, "Hanging transactions cannot be shown now" in page.text) == (200, True)

@@ -239,7 +239,7 @@ def test_the_letters_of_a_share_group_are_redriven_with_their_headers_and_only_o
         "Redrove 1 letter. Skipped 1. The letter at offset 0 holds no copy"
         in question.press("Redrive all").text
     )
-    assert "Redrove 0 letters" in question.press("Redrive all").text
+    assert "confirmed this once already" in question.press("Redrive all").text
     found = [(one.partition, one.value, one.headers) for one in broker.records(topic, details=True)[2:]]
     assert found == [(1, value, (("h", b"1"),)) for value in (b"c", b"b")]
 

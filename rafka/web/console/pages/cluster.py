@@ -13,6 +13,7 @@ from rafka.client.reports.health import ClusterHealth, cluster_health
 from rafka.client.reports.problems import notices, problems
 from rafka.client.reports.usage import log_dirs
 from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResult
+from rafka.web.console.errors import part_of_page
 from rafka.web.console.page import PageRequest, SortKeys
 from rafka.web.console.pages.attention import needing_attention
 from rafka.web.console.rates import known_rates, measure_rates
@@ -33,8 +34,10 @@ class DiskUse(NamedTuple):
 async def overview(page: PageRequest) -> Response:
     """Show the cluster."""
     metadata = await page.admin.metadata(None)
-    health, brokers, attention = await asyncio.gather(
-        _health(page), page.admin.perform(lambda _: describe_brokers(metadata)), needing_attention(page)
+    (health, health_failure), brokers, attention = await asyncio.gather(
+        part_of_page(page, _health(page)),
+        page.admin.perform(lambda _: describe_brokers(metadata)),
+        needing_attention(page),
     )
     silent = health.unreachable if health else {}
     nodes = [broker.node_id for broker in metadata.brokers if broker.node_id not in silent]
@@ -55,6 +58,7 @@ async def overview(page: PageRequest) -> Response:
         "cluster.html",
         cluster_id=metadata.cluster_id,
         health=health,
+        health_failure=health_failure,
         attention=attention,
         problems=list(problems(health)) if health else [],
         notices=list(notices(health)) if health else [],

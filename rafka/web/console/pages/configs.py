@@ -20,11 +20,11 @@ from rafka.client.reports.records import offsets_at
 from rafka.core.api.describe_configs_response import DescribeConfigsResourceResult
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.topic import TOPIC_SETTINGS
-from rafka.formats.units import counted, setting_in_base_unit
+from rafka.formats.units import counted, setting_in_base_unit, size_text
 from rafka.web.console.page import PageError, PageRequest, SortKeys
 from rafka.web.console.records.content import MASK
 from rafka.web.console.rendering import setting_hint, url
-from rafka.web.console.topics import RETENTION_KEYS, settings_of, topic_page
+from rafka.web.console.topics import RETENTION_KEYS, TopicRetention, settings_of, topic_page, usages_of
 
 TOPIC_SOURCE, GROUP_SOURCE = 1, 8
 """Kafka's `ConfigSource` numbers for a value that is set on the topic, or on the group."""
@@ -115,10 +115,17 @@ async def _alter(page: PageRequest, kind: int, owner: str, back: str) -> Respons
     if "retention" in name or name == "cleanup.policy":
         effect += " Records that the new value does not keep are deleted for good."
     after = row.inherited or "the default" if text is None else text
-    if (kind, name) == (TOPIC, "retention.ms") and after.isdecimal():
-        effect += await _expiring(page, int(after))
+    # The confirmation counts at the time of its question, since records go on ageing.
+    asked_ms = page.number("asked", time.time_ns() // 1_000_000)
+    kept_from: object = None
+    if kind == TOPIC and name in RETENTION_KEYS:
+        sentence, kept_from = await _expiring(page, name, after, asked_ms)
+        effect += sentence
     table = [("Setting", "Now", "After"), (name, _with_unit(name, row.value), _with_unit(name, after))]
-    if question := page.question("Change setting", effect, back, table=table, basis=table):
+    plan = {"asked": asked_ms}
+    if question := page.question(
+        "Change setting", effect, back, table=table, plan=plan, basis=(table, kept_from)
+    ):
         return question
     await page.admin.alter_configs(owner, {name: text}, kind)
     return page.done(f"{'Reset' if text is None else 'Changed'} {name}.", back)
@@ -128,20 +135,32 @@ def _with_unit(name: str, text: str | None) -> str | None:
     return f"{text} ({hint})" if (hint := setting_hint(text, name)) else text
 
 
-async def _expiring(page: PageRequest, retention_ms: int) -> str:
-    """Return a sentence that counts the records of the page's topic that a retention would not keep."""
-    topic = await page.topic()
-    name = page.text("topic")
-    if "delete" not in (await settings_of(page, [name], RETENTION_KEYS)).get(name, {}).get(
-        "cleanup.policy", ""
-    ):
-        return ""
-    partitions = [TopicPartition(name, partition.partition_index) for partition in topic.partitions]
-    goal = ResetGoal("datetime", max(0, time.time_ns() // 1_000_000 - retention_ms))
-    kept_from = await page.admin.perform(reset_targets, dict.fromkeys(partitions), goal)
-    starts = await page.admin.perform(offsets_at, partitions, EARLIEST)
-    count = sum(max(kept_from[partition] - starts[partition], 0) for partition in partitions)
-    return f" Now, that is up to {counted(count, 'record')}." if count else " Now, no record is that old."
+async def _expiring(
+    page: PageRequest, name: str, text: str, at_ms: int
+) -> tuple[str, dict[TopicPartition, int]]:
+    """Return what a new setting would delete of the page's topic, and the first offsets that its age limit keeps."""
+    topic_name = page.text("topic")
+    settings = (await settings_of(page, [topic_name], RETENTION_KEYS)).get(topic_name, {})
+    retention = TopicRetention.of(settings | {name: text})
+    usage = (await usages_of(page, [await page.topic()]))[topic_name].partitions
+    kept_from: dict[TopicPartition, int] = {}
+    amounts = []
+    if retention.ms is not None and name != "retention.bytes":
+        partitions = [TopicPartition(topic_name, index) for index in usage]
+        goal = ResetGoal("datetime", max(0, at_ms - retention.ms))
+        kept_from = await page.admin.perform(reset_targets, dict.fromkeys(partitions), goal)
+        starts = await page.admin.perform(offsets_at, partitions, EARLIEST)
+        count = sum(max(kept_from[partition] - starts[partition], 0) for partition in partitions)
+        amounts.append(f"{counted(count, 'record')} by age" if count else "")
+    sizes = [partition.size_bytes for partition in usage.values()]
+    if retention.size_bytes is not None and name != "retention.ms":
+        if None in sizes:
+            return " How much that is, is unknown.", kept_from
+        excess = sum(max((size or 0) - retention.size_bytes, 0) for size in sizes)
+        amounts.append(f"{size_text(excess)} by size" if excess else "")
+    if any(amounts):
+        return f" Now, that is up to {' and '.join(filter(None, amounts))}.", kept_from
+    return " Now, no record is beyond that limit." if amounts else "", kept_from
 
 
 async def _settings(

@@ -18,7 +18,13 @@ from rafka.client.errors import ClientError, NotAuthorized
 from rafka.client.reports.lag import group_lag
 from rafka.client.reports.lineage.survey import LineageDetail
 from rafka.client.reports.lineage.text import divergence_text
-from rafka.client.reports.pipelines import MEASURING, STATUS_TOPIC, ConnectorStatus, connector_statuses
+from rafka.client.reports.pipelines import (
+    MEASURING,
+    REPEAT_MS,
+    STATUS_TOPIC,
+    ConnectorStatus,
+    connector_statuses,
+)
 from rafka.core.security.acl.model import AclOperation
 from rafka.web.console.errors import part_of_page
 from rafka.web.console.page import PageError, PageRequest, SortKeys
@@ -51,6 +57,8 @@ PIPELINE_ORDERS: SortKeys[ConnectorStatus] = {
     "State": lambda status: status.state,
     "Progress": lambda status: status.written,
 }
+OVERDUE_MS = 2 * REPEAT_MS
+"""A connector that has missed a report is no longer known to run, although it does not count as silent yet."""
 OWN_TOPICS = {"records": "Records on their way", "offsets": "Positions of the source"}
 """The labels of a pipeline's internal topics, by the suffix of the topic's name."""
 
@@ -112,6 +120,8 @@ async def _statuses(page: PageRequest, now_ms: int) -> list[ConnectorStatus]:
     masks = masked_fields(page.settings.masks)
     for status in statuses:
         status.state = status.state_at(now_ms)
+        if status.state == "running" and now_ms - status.reported_ms > OVERDUE_MS:
+            status.state = "overdue"
         if masks and may_hold(status.error, masks):
             status.error = MASK
     return statuses

@@ -20,10 +20,13 @@ from rafka.client.reports.descriptions import GroupListing, MemberDescription, o
 from rafka.client.reports.groups import SHARE
 from rafka.client.reports.lag import GroupLag, PartitionLag, committed_in, group_lag
 from rafka.client.reports.offset_reset import OffsetRefusals, ResetGoal, delete_offsets, reset_targets
+from rafka.client.reports.probes.prober import BrokerProber
 from rafka.client.reports.records import next_record, offsets_at
 from rafka.client.script import Steps
+from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import ErrorCode
+from rafka.core.metadata.features import versions_request
 from rafka.core.tenant.names import name_beside
 from rafka.formats.timestamps import iso
 from rafka.formats.units import counted
@@ -86,7 +89,7 @@ async def readers(page: PageRequest) -> list[GroupListing]:
 async def _table(page: PageRequest, listed: list[GroupListing], topic: str | None) -> dict[str, object]:
     """Return a page of groups. Lags and ages are fetched for that page only, unless the list is sorted by them."""
     metadata = await page.admin.metadata(None)
-    offline = offline_partitions(metadata)
+    offline = await _unreachable(page, metadata)
     lags: dict[str, GroupLag] = {}
     ages: dict[str, float | None] = {}
 
@@ -142,7 +145,7 @@ async def _table(page: PageRequest, listed: list[GroupListing], topic: str | Non
 async def detail(page: PageRequest) -> Response:
     """Show a group."""
     metadata = await page.admin.metadata(None)
-    offline = offline_partitions(metadata)
+    offline = await _unreachable(page, metadata)
     lag = await _lag(page, metadata, offline)
     lags = lag.partitions
     ages: dict[TopicPartition, float | None] = {}
@@ -176,6 +179,20 @@ async def detail(page: PageRequest) -> Response:
         offline=sorted(offline & lags.keys()),
         queue=await _queue(page) if lag.group.type == SHARE else None,
     )
+
+
+async def _unreachable(page: PageRequest, metadata: MetadataResponse) -> set[TopicPartition]:
+    """Return the partitions without a leader that answers. A frozen broker stays the leader until it is fenced."""
+    prober = BrokerProber(page.admin.topology)
+    await page.admin.perform(
+        lambda _: prober.ask(dict.fromkeys(prober.brokers, versions_request()), ApiVersionsResponse)
+    )
+    return offline_partitions(metadata) | {
+        TopicPartition(topic.name or "", partition.partition_index)
+        for topic in metadata.topics
+        for partition in topic.partitions
+        if partition.leader_id in prober.silent
+    }
 
 
 async def _queue(page: PageRequest) -> str | None:

@@ -110,17 +110,18 @@ async def create(page: PageRequest) -> Response:
 
 
 async def delete(page: PageRequest) -> Response:
-    """Delete a topic, unless it was recreated or has got another reader since the user was asked to confirm."""
+    """Delete a topic, unless it was recreated or has got records or another reader since the user was asked to confirm."""
     name = page.text("topic")
     topic_id = await _deletable_topic_id(page)
     usage = await _usage(page)
     effect = (
         f"This deletes {name} with its {counted(len(usage.partitions), 'partition')}, {_contents(usage)}, "
-        "and the offsets of groups in it. It cannot be undone."
+        "and the offsets of groups in it. It cannot be undone. Stop its producers first."
     )
     back = url("/topics", name, "settings")
     affected = await _affected(page)
-    if question := page.question("Delete topic", effect + affected, back, basis=(topic_id, affected)):
+    basis = topic_id, affected, [partition.end for partition in usage.partitions.values()]
+    if question := page.question("Delete topic", effect + affected, back, basis=basis):
         return question
     await page.admin.delete_topic(name)
     return page.done(f"Deleted the topic {name}.", url("/topics"))

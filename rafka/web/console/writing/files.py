@@ -18,12 +18,13 @@ from starlette.datastructures import UploadFile
 from rafka.core.errors import RafkaError
 from rafka.core.record.builder import Record
 from rafka.formats.cells import cast_row
-from rafka.formats.documents import documents, element
+from rafka.formats.documents import Document, documents, element
 from rafka.formats.envelope import read_envelopes
 from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, split, text_of
 from rafka.formats.strict_json import JsonText, dump_json, is_json, load_json
 from rafka.formats.suffixes import suffix_in, why_not_text
 from rafka.formats.table import TableFormat
+from rafka.formats.units import counted
 from rafka.schemas.errors import RegistryError
 from rafka.schemas.wire import schema_data
 from rafka.web.console.page import PageError, PageRequest
@@ -34,7 +35,8 @@ from rafka.web.large_json import is_large
 
 FILE_KINDS = {
     "auto": "Detect",
-    "json": "JSON lines or an array: each is a value",
+    "json": "JSON: each object, or each element of an array, is a value",
+    "jsonl": "JSON lines: each line is a value",
     "records": "Whole records, as downloaded",
     "csv": "CSV with a header: each row is a JSON object",
     "lines": "Text: each line is a value",
@@ -201,14 +203,26 @@ def _entries(
         table = TableFormat(separator, header_line, key_column=key, null=None)
         number = _number_cast(page)
         yield from (_typed(row, columns, number) if columns else row for row in table.entries(text(), notify))
-    elif kind == "json":
-        yield from (element(document, key) for document in documents(text()))
+    elif kind in ("json", "jsonl"):
+        yield from (element(document, key) for document in documents(text(), splits_arrays=kind == "json"))
     elif kind == "records":
-        for entry in read_envelopes(documents(text()), notify, is_base64=False):
+        for entry in read_envelopes(_committed(documents(text()), notify), notify, is_base64=False):
             yield entry._replace(partition=None) if page.text("repartition") else entry
     else:
         lines = (pair for first, chunk in split(text()) for pair in enumerate(chunk, first))
         yield from (InputRecord(number, Record(None, line)) for number, line in lines if line.strip())
+
+
+def _committed(envelopes: Iterator[Document], notify: Callable[[str], None]) -> Iterator[Document]:
+    """Leave out the records that a download has marked, because writing them again would commit them."""
+    count = 0
+    for document in envelopes:
+        if isinstance(document.content, dict) and document.content.get("transaction"):
+            count += 1
+        else:
+            yield document
+    if count:
+        notify(f"left out {counted(count, 'record')} of transactions that were not committed")
 
 
 def _typed(row: InputRecord, columns: Mapping[str, ColumnType], number: str) -> InputRecord:
@@ -233,6 +247,8 @@ def _kind_of(name: str, head: bytes) -> str:
         return "csv"
     if head.startswith(b'{"topic": ') and b', "offset": ' in head[:400]:
         return "records"
+    if name.lower().endswith((".jsonl", ".ndjson")):
+        return "jsonl"
     if "json" in name.lower().rpartition(".")[2] or re.match(rb"\s*(?:\[\s*)?\{", head):
         return "json"
     if b"\t" in head.partition(b"\n")[0]:  # spreadsheets save tables as .txt

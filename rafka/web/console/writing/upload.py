@@ -56,6 +56,8 @@ class _TopicRules:
 async def question_about(page: PageRequest, file: KeptFile) -> Response | None:
     """Check every record, and return the page that asks, or None if the user has confirmed. Raises InputError."""
     topic = page.text("topic")
+    if any(partition.leader_id < 0 for partition in (await page.topic()).partitions):
+        raise PageError(f"Nothing was sent. A partition of {topic} has no leader now.", 503)
     rules = await _rules(page)
     notices: list[str] = []
     first: list[InputRecord] = []
