@@ -36,7 +36,9 @@ def explained(error: Exception) -> PageError:
             return PageError(str(error), 503 if error.status >= 500 else error.status)
         case HandshakeRefused():
             return PageError(f"The console cannot connect to the cluster: {error}", 503)
-        case NotAuthorized() | AuthenticationFailed():
+        case NotAuthorized():
+            return PageError(str(error).replace(f"{error.code.name}: ", "", 1), 403)
+        case AuthenticationFailed():
             return PageError(str(error), 403)
         case BrokerError():
             is_missing = isinstance(error, NotThere) or error.code in MISSING

@@ -246,6 +246,25 @@ def test_an_auditor_is_offered_no_change_and_is_refused_before_a_question(login,
         rules().press("Delete").press("Delete ACL")
 
 
+def test_a_user_who_only_sees_a_group_is_offered_no_change_and_reads_no_error_code():
+    with rafka.testing.broker(secure=True, topics={"orders": 1}) as secure:
+        secure.create_user("vi", "views")
+        with Admin(secure.bootstrap, security=secure.client_settings()) as operator:
+            operator.alter_group_offsets("g", {("orders", 0): 0})
+            seen = {"orders": ResourceType.TOPIC, "g": ResourceType.GROUP}
+            operator.create_acls([Acl("User:vi", AclOperation.DESCRIBE, seen[name], name) for name in seen])
+        access = ClusterAccess(secure.bootstrap, ClientSecurity(secure.client_settings()))
+        with console_of(secure, access=access, needs_login=True) as login:
+            page = login.press("Log in", user="vi", password="views")
+            until(lambda: page.go("/group", id="g").rows, "the rules apply")
+            assert page.go("/group", id="g").forms.keys() == {"Log out vi"}
+            fields = {"id": "g", "topic": "orders", **page.forms["Log out vi"][1]}
+            for action in ("reset", "delete", "delete-offsets"):
+                assert page.client.post(f"/group/{action}", data=fields).status_code == 403
+            refused = page.go("/topics/orders/settings")
+            assert (refused.status, "_FAILED" in refused.text) == (403, False)
+
+
 def test_a_file_is_not_sent_without_a_transaction(login, admin):
     def allow(**rule):
         acls = login.press("Log in", **admin).go("/acls")

@@ -27,10 +27,12 @@ from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.features import versions_request
+from rafka.core.security.acl.model import AclOperation
 from rafka.core.tenant.names import name_beside
 from rafka.formats.timestamps import iso
 from rafka.formats.units import counted
 from rafka.web.console.page import INT64_MAX, PageError, PageRequest, SortKeys
+from rafka.web.console.permissions import group_grant, need_group_right
 from rafka.web.console.records.scan import CODECS
 from rafka.web.console.rendering import url
 from rafka.web.console.topics import topic_page
@@ -170,6 +172,7 @@ async def detail(page: PageRequest) -> Response:
     return page.render(
         "group/detail.html",
         group=lag.group,
+        grant=await group_grant(page, lag.group.type),
         lag=lag,
         places=partitions,
         members=page.ordered(lag.group.members, MEMBER_ORDERS),
@@ -209,6 +212,7 @@ async def reset(page: PageRequest) -> Response:
     """Show the effect of a reset, and then commit exactly the offsets that were shown."""
     name = page.text("id")
     lag = await _inactive(page)
+    await need_group_right(page, lag.group.type, AclOperation.READ)
     before = await _chosen(page, lag)
     goal = _goal(page)
     after = await page.admin.perform(reset_targets, before, goal)
@@ -257,6 +261,7 @@ async def delete(page: PageRequest) -> Response:
     name = page.text("id")
     await page.admin.perform(lambda _: check_deletable(name))
     lag = await _inactive(page)
+    await need_group_right(page, lag.group.type, AclOperation.DELETE)
     effect = (
         f"This deletes {name} and its offsets in {counted(len(lag.partitions), 'partition')}. "
         "A consumer that joins it later starts as in a new group."
@@ -281,6 +286,7 @@ async def delete_topic_offsets(page: PageRequest) -> Response:
     }
     if not offsets:
         raise PageError(f"{name} has no offsets in {topic}.", 404)
+    await need_group_right(page, lag.group.type, AclOperation.DELETE)
     effect = f"This deletes the offsets of {name} in {topic}. It would read that topic as a new group does."
     table = [
         ("Topic", "Partition", "Offset"),
