@@ -20,6 +20,7 @@ from rafka.formats.documents import Document, bytes_of
 from rafka.formats.stream import InputError, InputRecord, excerpt
 from rafka.formats.strict_json import is_container, without_space
 from rafka.formats.timestamps import ms_of
+from rafka.formats.units import counted
 
 VALUES = frozenset({"value", "value_base64", "payload"})
 IGNORED = frozenset({"topic", "offset", "tstype", "broker", "delivery_count", "transaction"})
@@ -129,14 +130,22 @@ def _is_utf8(data: bytes | None) -> bool:
 def read_envelopes(
     documents: Iterable[Document], notify: Callable[[str], None], *, is_base64: bool
 ) -> Iterator[InputRecord]:
-    """Yield the records that objects describe. Raises InputError."""
-    has_warned = False
+    """Yield the records that objects describe. Raises InputError.
+
+    Those that are marked with a transaction's state are left out, because writing them again would commit them.
+    """
+    has_warned, uncommitted = False, 0
     for document in documents:
         entry = _entry(document, is_base64)
+        if isinstance(document.content, dict) and document.content.get("transaction"):
+            uncommitted += 1
+            continue
         if not has_warned and (entry.record.timestamp or 0) in SECONDS:
             notify(f"warning: the timestamp on line {entry.line} is in 1970: the unit is milliseconds")
             has_warned = True
         yield entry
+    if uncommitted:
+        notify(f"left out {counted(uncommitted, 'record')} of transactions that were not committed")
 
 
 def _entry(document: Document, is_base64: bool) -> InputRecord:

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Final
 
 from rafka.client.errors import BrokerError, Unsupported, check
 from rafka.client.group.protocol import PROTOCOL_TYPE
-from rafka.client.group.requests import DEAD
+from rafka.client.group.requests import DEAD, find_coordinator
+from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.descriptions import (
     GroupDescription,
@@ -141,3 +142,23 @@ def _streams(node: int, group_id: str, *, with_rebalances: bool = False) -> Step
     return GroupDescription(
         group_id, group.group_state, "streams", group.assignor_name or "", members, "streams", rebalances
     )
+
+
+def group_operations(topology: Topology, group_id: str, group_type: str) -> Steps[int]:
+    """Return the operations that this client may perform on a group, as bits; negative if the broker does not tell."""
+    node = yield from find_coordinator(topology, group_id)
+    if group_type == SHARE:
+        from rafka.core.api.share_group_describe_request import ShareGroupDescribeRequest
+        from rafka.core.api.share_group_describe_response import ShareGroupDescribeResponse
+
+        share = ShareGroupDescribeRequest(group_ids=[group_id], include_authorized_operations=True)
+        return (yield from call(share, ShareGroupDescribeResponse, node=node)).groups[0].authorized_operations
+    if group_type == "consumer":
+        from rafka.core.api.consumer_group_describe_request import ConsumerGroupDescribeRequest
+        from rafka.core.api.consumer_group_describe_response import ConsumerGroupDescribeResponse
+
+        consumer = ConsumerGroupDescribeRequest(group_ids=[group_id], include_authorized_operations=True)
+        response = yield from call(consumer, ConsumerGroupDescribeResponse, node=node)
+        return response.groups[0].authorized_operations
+    classic = DescribeGroupsRequest(groups=[group_id], include_authorized_operations=True)
+    return (yield from call(classic, DescribeGroupsResponse, node=node)).groups[0].authorized_operations

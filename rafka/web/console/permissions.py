@@ -3,15 +3,7 @@
 from contextlib import suppress
 
 from rafka.client.errors import ClientError
-from rafka.client.group.requests import find_coordinator
-from rafka.client.network.topology import Topology
-from rafka.client.script import Steps, call
-from rafka.core.api.consumer_group_describe_request import ConsumerGroupDescribeRequest
-from rafka.core.api.consumer_group_describe_response import ConsumerGroupDescribeResponse
-from rafka.core.api.describe_groups_request import DescribeGroupsRequest
-from rafka.core.api.describe_groups_response import DescribeGroupsResponse
-from rafka.core.api.share_group_describe_request import ShareGroupDescribeRequest
-from rafka.core.api.share_group_describe_response import ShareGroupDescribeResponse
+from rafka.client.reports.groups import group_operations
 from rafka.core.security.acl.model import AclOperation
 from rafka.web.console.page import PageError, PageRequest
 from rafka.web.rights import Grant
@@ -45,29 +37,8 @@ async def refuse_without(page: PageRequest, operation: AclOperation) -> None:
 
 async def group_grant(page: PageRequest, group_type: str) -> Grant | None:
     """Return the user's rights on the page's group, if its coordinator tells them."""
-    names = [page.text("id")]
-
-    def ask(topology: Topology) -> Steps[int]:
-        node = yield from find_coordinator(topology, names[0])
-        if group_type == "share":
-            share = ShareGroupDescribeRequest(group_ids=names, include_authorized_operations=True)
-            return (
-                (yield from call(share, ShareGroupDescribeResponse, node=node))
-                .groups[0]
-                .authorized_operations
-            )
-        if group_type == "consumer":
-            consumer = ConsumerGroupDescribeRequest(group_ids=names, include_authorized_operations=True)
-            return (
-                (yield from call(consumer, ConsumerGroupDescribeResponse, node=node))
-                .groups[0]
-                .authorized_operations
-            )
-        classic = DescribeGroupsRequest(groups=names, include_authorized_operations=True)
-        return (yield from call(classic, DescribeGroupsResponse, node=node)).groups[0].authorized_operations
-
     with suppress(ClientError):
-        if (operations := await page.admin.perform(ask)) > 0:
+        if (operations := await page.admin.perform(group_operations, page.text("id"), group_type)) > 0:
             return Grant(operations)
     return None
 

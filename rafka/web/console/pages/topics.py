@@ -110,7 +110,7 @@ async def create(page: PageRequest) -> Response:
 
 
 async def delete(page: PageRequest) -> Response:
-    """Delete a topic, unless it was recreated or has got records or another reader since the user was asked to confirm."""
+    """Delete a topic, unless it was recreated, or has got records or another reader, since the user was asked."""
     name = page.text("topic")
     topic_id = await _deletable_topic_id(page)
     usage = await _usage(page)

@@ -18,13 +18,12 @@ from starlette.datastructures import UploadFile
 from rafka.core.errors import RafkaError
 from rafka.core.record.builder import Record
 from rafka.formats.cells import cast_row
-from rafka.formats.documents import Document, documents, element
+from rafka.formats.documents import documents, element
 from rafka.formats.envelope import read_envelopes
 from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, split, text_of
 from rafka.formats.strict_json import JsonText, dump_json, is_json, load_json
 from rafka.formats.suffixes import suffix_in, why_not_text
 from rafka.formats.table import TableFormat
-from rafka.formats.units import counted
 from rafka.schemas.errors import RegistryError
 from rafka.schemas.wire import schema_data
 from rafka.web.console.page import PageError, PageRequest
@@ -206,23 +205,11 @@ def _entries(
     elif kind in ("json", "jsonl"):
         yield from (element(document, key) for document in documents(text(), splits_arrays=kind == "json"))
     elif kind == "records":
-        for entry in read_envelopes(_committed(documents(text()), notify), notify, is_base64=False):
+        for entry in read_envelopes(documents(text()), notify, is_base64=False):
             yield entry._replace(partition=None) if page.text("repartition") else entry
     else:
         lines = (pair for first, chunk in split(text()) for pair in enumerate(chunk, first))
         yield from (InputRecord(number, Record(None, line)) for number, line in lines if line.strip())
-
-
-def _committed(envelopes: Iterator[Document], notify: Callable[[str], None]) -> Iterator[Document]:
-    """Leave out the records that a download has marked, because writing them again would commit them."""
-    count = 0
-    for document in envelopes:
-        if isinstance(document.content, dict) and document.content.get("transaction"):
-            count += 1
-        else:
-            yield document
-    if count:
-        notify(f"left out {counted(count, 'record')} of transactions that were not committed")
 
 
 def _typed(row: InputRecord, columns: Mapping[str, ColumnType], number: str) -> InputRecord:
