@@ -1,4 +1,4 @@
-"""PostgreSQL is the judge: each state that a view commits is its query's answer after one of the transactions."""
+"""The database is the judge: each state that a view commits is its query's answer after one of the transactions."""
 
 import json
 import sqlite3
@@ -22,6 +22,7 @@ from rafka.net.compression import Compression
 from rafka.operations.results.reading import has_processed, stored_ranges
 from rafka.sql.views.catalog import ViewCatalog
 from tests.cli.process import until
+from tests.connect.mysql.server import mysql_process
 from tests.connect.postgres.server import postgres_server
 from tests.connect.services import MARKS
 from tests.connect.support import drain
@@ -53,17 +54,38 @@ OVER_VIEWS = {
 }
 
 
+def postgres(stack):
+    """Start PostgreSQL. Return a function that runs statements as one transaction, and the settings of a capture."""
+    database = stack.enter_context(postgres_server(()))
+    connection = stack.enter_context(database.connect())
+
+    def run(statements):
+        cursor = connection.execute(statements)
+        return cursor.fetchall() if cursor.description else ()
+
+    return run, database.settings | {"type": "postgres"}
+
+
+def mysql(kind, stack):
+    """Like `postgres`, for MySQL or MariaDB."""
+    database = stack.enter_context(mysql_process(kind))
+
+    def run(statements):
+        return database.run(statements if statements.startswith("SELECT") else f"BEGIN; {statements}; COMMIT")
+
+    return run, database.reading() | {"type": "mysql"}
+
+
 class JudgedShop:
     """A database, its capture and some views, with the database's answers after each transaction."""
 
-    def __init__(self, stack, folder, views, partitions):
+    def __init__(self, stack, folder, views, partitions, start_database=postgres):
         self._stack, self._folder, self._views = stack, folder, views
-        database = stack.enter_context(postgres_server(()))
+        self._run, settings = start_database(stack)
         self.broker = stack.enter_context(rafka.testing.broker(settings=SHORT_SESSIONS))
         self.catalog = ViewCatalog(stack.enter_context(Admin(self.broker.bootstrap)), self.broker.bootstrap)
-        self._connection = stack.enter_context(database.connect())
-        self._connection.execute(TABLES)
-        settings = database.settings | {"type": "postgres", "tables": ["orders", "items", "quiet"]}
+        self._run(TABLES)
+        settings = settings | {"tables": ["orders", "items", "quiet"]}
         (folder / "password").write_text(settings.pop("password"), "utf-8")
         lines = [f"source.{name} = {json.dumps(value)}" for name, value in settings.items()]
         lines += [
@@ -77,7 +99,7 @@ class JudgedShop:
             until(lambda table=table: table in self.catalog.admin.list_topics(), "the capture", 120)
             until(lambda table=table: sql(self.broker, f"FROM {table}"), "the snapshot", 120)
         for name, query in views.items():
-            self._connection.execute(f"CREATE VIEW {name} AS {query}")
+            self._run(f"CREATE VIEW {name} AS {query}")
             sql(self.broker, f"CREATE MATERIALIZED VIEW {name} AS {query}")
         self.answers = {name: [] for name in views}
         self.commit("SELECT 1")
@@ -92,9 +114,9 @@ class JudgedShop:
 
     def commit(self, statements):
         """Run statements in one transaction, and note each view's answer after it."""
-        self._connection.execute(statements)
+        self._run(statements)
         for name, answers in self.answers.items():
-            answers.append(Counter(self._connection.execute(f"SELECT * FROM {name}").fetchall()))
+            answers.append(Counter(self._run(f"SELECT * FROM {name}")))
 
     def change(self, random, order_id):
         """Commit a new order with its items, and then a change of an earlier one."""
@@ -235,6 +257,29 @@ def test_a_large_transaction_and_a_truncation_arrive_whole(tmp_path):
             shop.start("capture", "connect", "run", "capture.toml")
             shop.settle()
             shop.commit("TRUNCATE orders, items; INSERT INTO orders VALUES (0, 1)")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["mysql", "mariadb"])
+def test_a_view_commits_only_answers_of_mysql(kind, tmp_path):
+    views = VIEWS | {name: OVER_VIEWS[name] for name in ("sums", "over_view_and_table")}
+    many = range(1000, 16_000)
+    with ExitStack() as stack:
+        shop, random = JudgedShop(stack, tmp_path, views, 2, partial(mysql, kind)), Random(6)
+        shop.start_runner("runner")
+        with shop.judged():
+            for order_id in range(1, 31):
+                shop.change(random, order_id)
+                if order_id % 5 == 0:
+                    shop.settle()
+            shop.commit(
+                f"INSERT INTO orders VALUES {', '.join(f'({n}, 5)' for n in many)};"
+                f"INSERT INTO items (order_id, amount) VALUES {', '.join(f'({n}, 5)' for n in many)}"
+            )
+            until(lambda: shop.captured_offsets("orders") > 1000, "the transaction is being captured", 120)
+            shop.capture.kill()
+            shop.start("capture", "connect", "run", "capture.toml")
+            shop.change(random, 31)
 
 
 def test_a_sql_sink_writes_the_transactions_of_a_view_whole(tmp_path, monkeypatch):
