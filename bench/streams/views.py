@@ -9,6 +9,7 @@ warms up on the same backlogs, and the time of its JIT compiler is left out. It 
 The figure for DuckDB is a floor: one thread runs the query once over the same JSON in files, and keeps nothing.
 
 With `--only lone`, single records pass through the sum. With `--only idle`, one process runs 100 views without input.
+With `--only lookup`, single rows are read over HTTP, from a view with as many rows as `--orders` says.
 """
 
 import argparse
@@ -21,10 +22,11 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from datetime import datetime, timedelta
 from decimal import Decimal
 from functools import cache, partial
+from http.client import HTTPConnection
 from pathlib import Path
 from random import Random
 from typing import NamedTuple
@@ -73,6 +75,7 @@ QUIET_S = 1.2
 LONE_RECORDS = 30
 IDLE_VIEWS = 100
 IDLE_S = 10
+LOOKUP_S = 3
 RUN_COMMANDS = """
 import json, sys
 from rafka.cli.main import rafka
@@ -270,10 +273,14 @@ class Testbed(NamedTuple):
         return started(words, self.folder / "runner.log")
 
 
+def free_address():
+    with closing(socket.create_server(("127.0.0.1", 0))) as probe:
+        return f"127.0.0.1:{probe.getsockname()[1]}"
+
+
 @contextmanager
 def testbed(*topics):
-    with closing(socket.create_server(("127.0.0.1", 0))) as probe:
-        address = f"127.0.0.1:{probe.getsockname()[1]}"
+    address = free_address()
     with broker("--registry-listen", address) as (folder, bootstrap, admin):
         for topic in topics:
             admin.create_topic(topic, partitions=PARTITIONS)
@@ -434,22 +441,65 @@ def idle_views(python):
             return f"{threads} threads, {load:.0%} of a core, {peak_mb(process):.0f} MB"
 
 
+def lookups(python, orders):
+    """Return the time of the first look-up by key over HTTP, and the median time and the CPU time of later ones."""
+    with testbed("orders") as bed:
+        write(bed.bootstrap, "orders", batches_for(Part("orders", 0, orders, orders)))
+        (group,) = bed.create_views(
+            python, {"result": "SELECT id, sum(total) AS total FROM orders GROUP BY id"}
+        )
+        address, random = free_address(), Random(1)
+        words = [python, "-m", "rafka", "http", "-b", bed.bootstrap, "--listen", address]
+        with bed.runner(python) as runner, started(words, bed.folder / "http.log") as server:
+            await_commits(bed.admin, "orders", runner, group=group)
+            connection = HTTPConnection(address)
+
+            def look_up():
+                """Return the seconds that the row of a random order has taken, or None if it is refused."""
+                began, order = time.monotonic(), random.randrange(orders)
+                connection.request("GET", f"/v3/clusters/-/views/result/rows?key=%5B{order}%5D")
+                response = connection.getresponse()
+                answer = json.load(response)
+                if response.status == 413:
+                    return None
+                assert len(answer["rows"]) == 1, answer
+                return time.monotonic() - began
+
+            while True:
+                with suppress(ConnectionRefusedError):
+                    connection.connect()
+                    break
+                assert server.poll() is None
+                time.sleep(0.1)
+            if (first_s := look_up()) is None:
+                return "refused as too large"
+            delays, cpu_before, end = [], cpu_s(server), time.monotonic() + LOOKUP_S
+            while time.monotonic() < end:
+                delays.append(look_up())
+            cpu_ms = (cpu_s(server) - cpu_before) / len(delays) * 1000
+            later = f"{statistics.median(delays) * 1000:.1f} ms for {cpu_ms:.1f} ms of CPU time"
+            return f"the first takes {first_s:.1f} s, a later one {later}, {peak_mb(server):.0f} MB"
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--records", type=int, default=200_000)
-    parser.add_argument("--orders", type=int, default=ORDERS, help="the rows of the table for max and join")
+    parser.add_argument(
+        "--orders", type=int, default=ORDERS, help="the rows of the table for max, join and lookup"
+    )
     parser.add_argument(
         "--release", metavar="PYTHON", help="the interpreter of another installation of Rafka"
     )
     parser.add_argument("--flink", action="store_true", help="run Flink too, which needs Java and Maven")
-    parser.add_argument("--only", nargs="+", choices=[*VIEWS, "lone", "idle"], default=VIEWS)
+    parser.add_argument("--only", nargs="+", choices=[*VIEWS, "lone", "idle", "lookup"], default=VIEWS)
     add_round_options(parser)
     options = parser.parse_args()
     gc.disable()  # it would visit millions of cached rows again and again
     pythons = {"this": sys.executable} | ({"release": options.release} if options.release else {})
+    others = {"lone": lone_records, "idle": idle_views, "lookup": partial(lookups, orders=options.orders)}
     for name in options.only:
-        if name in ("lone", "idle"):
-            results = map(lone_records if name == "lone" else idle_views, pythons.values())
+        if name in others:
+            results = map(others[name], pythons.values())
             for version, result in zip(pythons, results, strict=True):
                 print(f"{name:<24} {version}: {result}", flush=True)
             continue

@@ -14,7 +14,7 @@ condition, on the rows that have the same key. For example:
           transform             computes the key from `c.id`
             read customers
 
-A join needs no equality if one side has at most one row. All rows then meet in a single partition.
+A join needs no equality if one side has at most one row. All rows then have the same key.
 """
 
 from functools import partial

@@ -82,7 +82,7 @@ def _store_partials(plan: PlanBuilder, queries: GroupQueries) -> _GroupPlan:
 
 def _store_extremes(plan: PlanBuilder, grouped: GroupedSelect, queries: GroupQueries) -> _GroupPlan:
     extremes = queries.for_extremes()
-    flow = plan.regroup_by(extremes.operands).flow
+    flow = plan.regroup(plan.transform(extremes.operands, puts_off=True).flow)
     plan.has_sorted_state = True
     plan.ledger.record(grouped.construct, "the distinct operands of each min or max, sorted", like=flow)
     open_state = partial(

@@ -133,12 +133,17 @@ class UndividedInput:
         if not self.has_more_batches:
             self._commit_at = self._now_at + BACKLOG_MS
         has_backlog = processed > 0 and (processed == budget or self._task.is_paused)
-        self.has_more_batches = has_backlog and self._now_at < self._commit_at
+        awaits_fetch = any(feed.is_behind and not feed.has_records for feed in self._feeds)
+        goes_on = has_backlog or (awaits_fetch and not self._must_commit_first)
+        self.has_more_batches = goes_on and self._now_at < self._commit_at
         return processed
 
+    @property
+    def _must_commit_first(self) -> bool:
+        return self._label.is_shared and self.has_new_label
+
     def _next_target(self, budget: int) -> InputCut | None:
-        must_commit_first = self._label.is_shared and self.has_new_label
-        if self._target is None and not must_commit_first:
+        if self._target is None and not self._must_commit_first:
             self._target = self._finder.next_cut(self._feeds, self._opened_at, budget)
         return self._target
 
