@@ -13,6 +13,7 @@ import rafka.testing
 from rafka.client import Admin, Producer
 from rafka.sql.records import SchemaReaders
 from rafka.sql.spool import SpoolFormat, TopicSpool
+from rafka.sql.views import steps
 from rafka.sql.views.catalog import ViewCatalog
 from rafka.sql.views.steps import BatchEvaluator
 from rafka.streams.operators import batch_limit
@@ -65,11 +66,13 @@ def produce(broker, topic, rows, **options):
                 producer.flush()
 
 
-def test_a_backlog_of_large_records_is_taken_in_batches_of_limited_size(views, evaluations):
+def test_a_backlog_of_large_records_is_taken_in_batches_of_limited_size(views, evaluations, monkeypatch):
+    monkeypatch.setattr(steps, "PUT_OFF_BYTES", 2 * LIMIT)
     produce(views, "pages", [{"body": "x" * 50_000}] * 200, compression_type="gzip")
     sql(views, "CREATE MATERIALIZED VIEW sizes AS SELECT sum(length(body)) AS n FROM pages")
     until(lambda: sql(views, "FROM sizes") == [[10_000_000]], "the view is filled")
-    assert LIMIT / 2 < max(size_bytes for size_bytes, _ in evaluations) < 1.3 * LIMIT
+    # The sum gathers batches until one takes it beyond its limit.
+    assert LIMIT / 2 < max(size_bytes for size_bytes, _ in evaluations) < 2 * LIMIT + 1.3 * LIMIT
 
 
 def test_the_batches_of_a_join_with_many_matches_shrink(views, evaluations):
