@@ -30,12 +30,14 @@ class CellKind(StrEnum):
     TIMESTAMP = "a time without a zone, such as 2026-01-31T10:30:00"
     INSTANT = "a time with a zone, such as 2026-01-31T10:30:00Z"
     TEXT = "text"
+    UUID = "a UUID"
     JSON = "JSON"
 
 
 _KINDS_BY_TYPE: Final = (
     (r".*\]|(struct|map|union)\(.*|json|", CellKind.JSON),
     (r"boolean", CellKind.BOOLEAN),
+    (r"uuid", CellKind.UUID),
     (r"u?(tiny|small|big|huge)int|u?integer|int64|bignum", CellKind.INTEGER),
     (r"decimal.*", CellKind.DECIMAL),
     (r"float.*|double", CellKind.FLOAT),
@@ -63,6 +65,10 @@ def _converted(kind: CellKind, given: Any) -> Any:
         case CellKind.JSON:
             return given
         case CellKind.TEXT if isinstance(given, str | UUID):
+            return text
+        case CellKind.UUID if isinstance(given, str | UUID):
+            with suppress(ValueError):  # a query may have mixed other texts into the column
+                return str(UUID(text))
             return text
         case CellKind.BOOLEAN if text.lower() in ("true", "false"):
             return text.lower() == "true"

@@ -110,6 +110,7 @@ def test_http_finds_a_row_however_its_key_is_spelled(http):
 
     zoe = [{"who": "Zoë", "shop": 7, "total": 20}]
     assert [ask(key=key) for key in ('["Zoë",7]', json.dumps(["Zoë", 7]), '["Zoë","7"]')] == [zoe] * 3
+    assert ask(after="junk") == 400
     assert ask(who="Zoë", shop="7") == ask(**{"where.total": "20"}) == zoe
     assert [ask(key='["Zoë"]'), ask(key="Zoë"), ask(shop="x"), ask(shp="7"), ask(shop=["7", "8"])] == [
         400

@@ -16,6 +16,7 @@ from tests.journey.deployment import Program
 from tests.sql.running_views import runner, sql
 
 pytestmark = MARKS
+OWNER = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"
 BALANCES = "SELECT tenant, sum(credit) AS balance FROM {} GROUP BY tenant"
 
 
@@ -32,8 +33,10 @@ def test_a_view_includes_a_commit_after_a_wait_for_its_position_and_is_refused_o
         rafka.testing.broker() as broker,
         Admin(broker.bootstrap) as admin,
     ):
-        database.run("CREATE TABLE wallets (id int PRIMARY KEY, tenant int, credit numeric(8, 2))")
-        database.run("INSERT INTO wallets VALUES (0, 1, 100)")
+        database.run(
+            "CREATE TABLE wallets (id int PRIMARY KEY, tenant int, credit numeric(8, 2), owner uuid)"
+        )
+        database.run(f"INSERT INTO wallets VALUES (0, 1, 100, '{OWNER}')")
         settings = database.settings | {"type": "postgres", "tables": ["wallets"], "heartbeat": "500ms"}
         (tmp_path / "password").write_text(settings.pop("password"), "utf-8")
         lines = [f"source.{name} = {json.dumps(value)}" for name, value in settings.items()]
@@ -52,6 +55,12 @@ def test_a_view_includes_a_commit_after_a_wait_for_its_position_and_is_refused_o
                     ((position,),) = database.run("SELECT pg_current_wal_lsn()::text")
                     view.wait_for(position, 120)
                     assert [tuple(view.get(1).row.values())] == database.run(BALANCES.format("wallets"))
+
+                sql(broker, "CREATE MATERIALIZED VIEW owners AS SELECT id, owner FROM wallets")
+                with View(broker.bootstrap, "owners", allow_stale=True) as owners:
+                    until(lambda: owners.find().total == 5, "all wallets have owners")
+                    for spelling in (OWNER, OWNER.upper(), OWNER.replace("-", "")):
+                        assert owners.find({"owner": spelling}).rows == [{"id": 0, "owner": OWNER}]
 
                 database.run("ALTER TABLE wallets RENAME credit TO amount")
                 database.run("UPDATE wallets SET amount = 0")

@@ -13,8 +13,9 @@ from rafka.client.script import Steps
 from rafka.client.view_reader.follower import TopicFollower
 from rafka.client.view_reader.freshness import UNKNOWN, FreshnessCheck, ViewFreshness, ViewSurvey
 from rafka.client.view_reader.waiting import StoredWrite, ViewReplaced, WriteWait
-from rafka.client.views import AVRO_FORMAT, ViewLineage
+from rafka.client.views import AVRO_FORMAT, ViewDefinition, ViewLineage
 from rafka.core.errors import ErrorCode
+from rafka.formats.column_traits import Trait
 from rafka.formats.strict_json import load_json
 from rafka.formats.table_header import TableHeader, table_header
 from rafka.formats.view_cells import CellKind, WantedCell, cell_kind, typed_row
@@ -146,7 +147,7 @@ class ViewReader:
                 self._survey = None
             return None
         if view:
-            return TableHeader(view.columns, tuple(view.primary_key)) if is_current else None
+            return _table_of(view) if is_current else None
         # The definition is hidden, but the headers of the rows describe them.
         headers = follower.index.last_headers
         if follower.index.row_count and not ViewLineage.of(headers):
@@ -157,6 +158,8 @@ class ViewReader:
         self, follower: TopicFollower, table: TableHeader, kinds: Mapping[str, CellKind], lookup: ViewLookup
     ) -> Iterator[tuple[bytes, bytes, ViewRow]]:
         wanted = self._wanted_cells(table, kinds, lookup)
+        if lookup.after and table.key and not lookup.after.startswith("["):
+            raise BadLookup(f"the view {self.name}: `after` takes the `next` of an earlier answer")
         if isinstance(lookup.key, bytes) and not table.key:
             candidates = follower.index.with_key(lookup.key)
         else:
@@ -226,6 +229,16 @@ class ViewReader:
                 if self._survey and self._survey.freshness.problem:
                     self._survey = None  # it may be from before the view's first run
                 return
+
+
+def _table_of(view: ViewDefinition) -> TableHeader:
+    """Return a view's columns and its key. A captured UUID has the type VARCHAR, and only its trait tells it apart."""
+    traits = view.details.traits.fields if view.details.traits else {}
+    columns = {
+        name: "UUID" if kind == "VARCHAR" and Trait.UUID in traits.get(name, ()) else kind
+        for name, kind in view.columns.items()
+    }
+    return TableHeader(columns, tuple(view.primary_key))
 
 
 def _kinds_of(table: TableHeader) -> dict[str, CellKind]:

@@ -447,7 +447,8 @@ class _Conversion(_StagedQuery):
                 stores[store.name].forget_sealed()
 
         late: list[tuple[str, ChangeBatch]] = []
-        steps = {f"{self._application}-{step.name}-repartition": step.name for step in plan.operations}
+        names = [step.name for step in plan.operations if step.name]
+        steps = {f"{self._application}-{name}-repartition": name for name in names}
         # The later a step comes in the plan, the older are the changes that wait before it.
         for topic in sorted(self._repartition_topics(), key=list(steps).index, reverse=True):
             name = steps[topic]

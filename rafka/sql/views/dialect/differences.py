@@ -180,8 +180,8 @@ class Difference(Enum):
     )
     NEGATIVE_START = (
         _POSTGRES,
-        "`substr` counts a negative start from the end",
-        "write `greatest(start, 1)`, or `right(x, n)` for the end",
+        "`substr` counts a negative start from the end, and takes no pattern",
+        "write `greatest(start, 1)`, `right(x, n)` for the end, or `regexp_extract(x, pattern)`",
     )
     SECONDS = (
         _POSTGRES,
