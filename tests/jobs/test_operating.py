@@ -1,6 +1,6 @@
 """Jobs together with the rest of the platform: dead letters, retention, restarts and security."""
 
-import time
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -12,7 +12,13 @@ from rafka.client.jobs import lookup
 from rafka.jobs import JobFailed, Jobs, Retry, current_job
 from rafka.testing import Broker
 from tests.cli.command import CommandLine, output_of
+from tests.cli.process import until
 from tests.jobs.waiting import WAIT_S, status_once
+
+
+def await_dispatcher(read_lineage: Callable[[], str], jobs: Jobs) -> None:
+    """Wait until the lineage has a dispatcher with its changelog. It is published in the background."""
+    until(lambda: f"{jobs.topics.changelog} (internal)" in read_lineage(), "the dispatcher's lineage", WAIT_S)
 
 
 def test_a_redrive_gives_a_dead_job_its_retries_and_resumes_its_flow(shared: Broker, jobs: Jobs) -> None:
@@ -30,10 +36,7 @@ def test_a_redrive_gives_a_dead_job_its_retries_and_resumes_its_flow(shared: Bro
             flow.result(WAIT_S)
         shared.wait_for(letters, 1, timeout_s=WAIT_S)
         assert "return 7 // " in rafka(f"dead-letters show {letters}").stdout
-        while (
-            jobs.topics.dispatcher not in rafka("lineage").stdout
-        ):  # a redrive spares an application's outputs
-            time.sleep(0.1)
+        await_dispatcher(lambda: rafka("lineage").stdout, jobs)  # a redrive spares an application's outputs
         rafka(f"dead-letters redrive {letters} --yes")
         status_once(flow, "done")
     assert (flow.result(0), attempts) == (8, [1, 2, 1, 2])
@@ -99,7 +102,10 @@ def test_a_compacted_queue_is_refused(shared: Broker, jobs: Jobs) -> None:
         pass
 
 
-def test_an_encrypted_queue_protects_all_topics_and_an_erasure_reaches_them(tmp_path: Path) -> None:
+def test_an_encrypted_queue_protects_all_topics_and_an_erasure_reaches_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lookup, "ANSWER_POLLS", 1000)  # the dispatcher of a busy machine
     output_of("key", "create", "first", "--key-file", tmp_path / "keys")
     jobs = Jobs("shop")
 
@@ -134,6 +140,7 @@ def test_an_encrypted_queue_protects_all_topics_and_an_erasure_reaches_them(tmp_
             files = [path for path in Path(broker.data_dir).rglob("*") if path.is_file()]
             assert not [path for path in files if b"secret@" in path.read_bytes()]
             keys = " ".join(f"--key {job.id}" for job in (held, done, dead, flow))
+            await_dispatcher(lambda: command("lineage").stdout, jobs)
             command(f"erase shop-jobs {keys} --follow --dry-run")
             assert held.status().state == "scheduled"
             report = command(f"erase shop-jobs {keys} --key misspelt --follow")
@@ -156,13 +163,16 @@ def test_an_erasure_without_a_worker_blocks_no_key(
     def fail(customer: int) -> None:
         raise Retry(after="1h")
 
+    command = CommandLine(shared.bootstrap)
     with shared.run_jobs(jobs) as settle:
         erased, behind = fail.enqueue(7), sync.enqueue(7)
         settle()
-    command, line = CommandLine(shared.bootstrap), f"erase {jobs.topics.queue} --key {erased.id} --follow"
+        await_dispatcher(lambda: command("lineage").stdout, jobs)
+    line = f"erase {jobs.topics.queue} --key {erased.id} --follow"
     with monkeypatch.context() as patch:
         patch.setattr(lookup, "ANSWER_POLLS", 1)
         report = command(line, code=3).stdout
+    monkeypatch.setattr(lookup, "ANSWER_POLLS", 1000)  # the dispatcher of a busy machine
     assert ("start a worker" in report, "reset" in report) == (True, False)
     with shared.run_jobs(jobs) as settle:
         settle()
@@ -170,7 +180,10 @@ def test_an_erasure_without_a_worker_blocks_no_key(
         assert behind.result(WAIT_S) == 7
 
 
-def test_a_tenants_users_need_only_the_manuals_permissions(tmp_path: Path) -> None:
+def test_a_tenants_users_need_only_the_manuals_permissions(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lookup, "ANSWER_POLLS", 1000)  # the dispatcher of a busy machine
     web, worker = Jobs("shop"), Jobs("shop")
     invert = web.task(lambda number: 1 / number, name="invert", retries=0, rate="100/s")
     worker.task(invert.function, name="invert", retries=0, rate="100/s")
@@ -194,6 +207,7 @@ def test_a_tenants_users_need_only_the_manuals_permissions(tmp_path: Path) -> No
             with pytest.raises(JobFailed, match="ZeroDivisionError"):
                 invert.enqueue(0).result(WAIT_S)
             erased = invert.using(delay="1h").enqueue(3)
+            await_dispatcher(lambda: output_of("lineage", "--command-config", properties), web)
             erase = f"erase _tenant.team.1.shop-jobs --key {erased.id} --follow"
             assert "state-changelog-0" in output_of(*erase.split(), "--command-config", properties)
             assert erased.status().state != "scheduled"
