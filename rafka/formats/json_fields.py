@@ -37,9 +37,9 @@ def optional(body: Mapping[str, Any], name: str, kind: type[T]) -> T | None:
     content = body.get(name)
     if content is None:
         return None
-    if type(content) is not kind or (type(content) is int and abs(content) > INT32_MAX):
+    if type(content) is not kind or (isinstance(content, int) and abs(content) > INT32_MAX):
         raise HttpError(422, f"The field {name} must be {_KINDS[kind]}.")
-    if type(content) is str and not content.isascii() and _SURROGATE.search(content):
+    if isinstance(content, str) and not content.isascii() and _SURROGATE.search(content):
         raise HttpError(422, f"The field {name} has half of a surrogate pair.")
     return content
 
