@@ -45,11 +45,13 @@ class QueueLoad(NamedTuple):
 
 
 def application_names(topics: Iterable[str]) -> list[str]:
-    """Return the applications all of whose topics are among these."""
+    """Return the applications whose states and queues are among these topics."""
     existing = set(topics)
     names = (topic.removesuffix(_STATES_SUFFIX) for topic in existing if topic.endswith(_STATES_SUFFIX))
     return sorted(
-        name for name in filter(is_application_name, names) if existing.issuperset(JobTopics(name).settings)
+        name
+        for name in filter(is_application_name, names)
+        if existing.issuperset(JobTopics(name).queues.values())
     )
 
 
