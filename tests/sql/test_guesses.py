@@ -66,13 +66,15 @@ def test_a_whole_number_widens_to_an_exact_decimal_and_a_null_to_its_first_value
     sql(broker, TOTAL)
     sql(broker, "CREATE MATERIALIZED VIEW best AS SELECT max(amount) AS best FROM games")
     sql(broker, "INSERT INTO copies SELECT amount FROM orders")
+    sql(broker, "CREATE MATERIALIZED VIEW above AS SELECT sum(total) AS total FROM total")
     with runner(broker, catalog, tmp_path):
-        await_rows(broker, "FROM total", [[20]])
+        await_rows(broker, "FROM total, above", [[20, 20]])
         send(broker, 19.99, 1)
         send(broker, 9, 10, topic="games")
         await_rows(broker, "FROM total, best", [[40.99, 10]])
         await_rows(broker, "SELECT amount FROM copies", [[20], [19.99], [1]])
-        assert sql(broker, 'FROM "total-failed"') == []
+        await_rows(broker, "FROM above", [[40.99]])
+        assert sql(broker, 'FROM "total-failed"') == sql(broker, 'FROM "above-failed"') == []
 
 
 def test_a_view_fails_at_a_record_that_no_wider_type_holds_until_the_type_is_declared(

@@ -302,6 +302,21 @@ def changed_view_columns(
     return None
 
 
+def outdated_readers(contents: CatalogContents, version: ViewDefinition) -> set[str]:
+    """Return the applications that would read the rows of a view's new version with the wrong types."""
+    readers = contents.readers(version.name)
+    return {reader.application for reader in readers if changed_view_columns(reader, {version.name: version})}
+
+
+def runnable_versions(contents: CatalogContents) -> list[ViewDefinition]:
+    """Return the versions to run, without those that must not see the rows that a switch is about to write."""
+    paused: set[str] = set()
+    for replacement in contents.replacements.values():
+        if replacement.phase is ReplacementPhase.SWITCHING:
+            paused |= outdated_readers(contents, replacement.version)
+    return [version for version in contents.versions_to_run() if version.application not in paused]
+
+
 def check_readers(catalog: ViewCatalog, contents: CatalogContents, version: ViewDefinition) -> None:
     """Raise RafkaError if a query that reads a view could not go on with the view's new version."""
     current = contents.definitions[version.name]

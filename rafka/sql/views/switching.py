@@ -2,7 +2,8 @@
 
 The new version is an application of its own, which writes to a "staged" topic. Once it has caught up and both versions
 have stopped, one transaction writes the difference between the two topics to the query's topic, and makes the new
-version the current one. The runners then start it again, with the query's topic as its output.
+version the current one. The runners then start it again, with the query's topic as its output. Queries that read a
+column whose type changes stop for the switch too, and get new versions afterwards.
 
 The catalog holds the phase, so any runner can go on after a crash. All runners use the same transactional id for a
 replacement, and check the catalog after they have fenced the others. So only one of them completes each phase.
@@ -26,6 +27,7 @@ from rafka.client.views import LINEAGE_HEADER, NEXT_SUFFIX, ReplacementPhase, Vi
 from rafka.operations.results.difference import TRANSACTION_MS_MIN, TopicDifference, switch_timeout_ms
 from rafka.operations.results.reading import has_processed, stored_ranges
 from rafka.sql.views.catalog import LOOK_S, CatalogRecord, ViewCatalog
+from rafka.sql.views.evolution import outdated_readers
 from rafka.sql.views.history import HistoryEraser
 
 LOG: Final = logging.getLogger("rafka.streams")
@@ -136,7 +138,7 @@ class ViewSwitch:
     def _switch(self) -> None:
         version = self._version
         replaced = self.replacement.replaces
-        applications = replaced, version.application
+        applications = replaced, version.application, *outdated_readers(self._catalog.contents(), version)
         self._wait_until_stopped(*applications)
         with self._transaction():
             pass  # this aborts the switch of a runner that has died, for which reading would wait
