@@ -68,6 +68,20 @@ def next_records(source):
     return wait_until(lambda: (batch := source.poll(0.05)) and batch.records)
 
 
+def test_a_change_of_a_rewritten_table_is_delivered_as_part_of_a_snapshot(database):
+    """Otherwise a view would take the new row, beside the old values of the others, for a state of the database."""
+    table = database.table("id int PRIMARY KEY, n int", 2)
+    with opened(database, table) as source:
+        wait_until(lambda: source.poll(0.05) and not source.is_reading_tables())
+        database.run(f"UPDATE {table} SET n = 1 WHERE id = 1")
+        assert next_records(source)[0].value == {"id": 1, "n": 1}
+        assert not source.is_reading_tables()
+        database.run(f"ALTER TABLE {table} ALTER n TYPE int USING n + 100")
+        database.run(f"UPDATE {table} SET n = n + 1 WHERE id = 1")
+        assert next_records(source)[0].value == {"id": 1, "n": 102}
+        assert source.is_reading_tables()
+
+
 def test_a_key_keeps_its_bytes_when_its_column_is_widened(database):
     table = database.table("id varchar(3) PRIMARY KEY, n int", 1)
     with opened(database, table) as source:

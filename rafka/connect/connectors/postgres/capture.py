@@ -5,7 +5,7 @@
 A table's "label" is its name in positions and messages: "table" in the schema public, and otherwise "schema.table".
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from rafka.connect.connector import ConnectorContext
@@ -158,6 +158,19 @@ class TableCapture:
             "tables": {label: self._description(table) for label, table in self.tables.items()},
         }
         return orders
+
+    def has_rewritten(self, oids: Collection[int]) -> bool:
+        """Return whether one of some tables has got a new file since the last `follow`."""
+        files = {
+            leaf.oid: leaf.file
+            for table in self.tables.values()
+            if table.oid in oids
+            for leaf in table.leaves
+        }
+        current = self.catalogue.rows(
+            "SELECT oid, relfilenode FROM pg_class WHERE oid = ANY(%s::oid[])", list(files)
+        )
+        return any(files[oid] != file for oid, file in current)
 
     def _withdraw_renamed(self, survey: TableSurvey) -> None:
         """Remove renamed tables from the publication.

@@ -73,6 +73,8 @@ class WalDecoder:
         self.last_commit = last_commit
         self.waiting: deque[WalMessage] = deque()
         """The messages that have arrived and have not been processed yet."""
+        self.described: set[int] = set()
+        """The oids of the tables that the log has described, as it does after an ALTER. The source empties it."""
         self._relations: dict[int, WalRelation] = {}
         self._layouts: dict[int, TableLayout | None] = {}
         self._transaction: WalBegin | None = None
@@ -141,6 +143,7 @@ class WalDecoder:
                     self._remaining_bytes = 0
             elif type(message) is WalRelation:
                 self._relations[message.oid] = message
+                self.described.add(message.oid)
                 self._layouts.pop(message.oid, None)
             elif type(message) is WalKeepalive:
                 wants_reply |= message.wants_reply

@@ -337,7 +337,9 @@ class PostgresSource(SourceConnector):
             return self._with_positions(batch)
         must_commit = self._read_log(batch, timeout_s)
         must_commit |= self._stored.get(CATALOGUE) != self._capture.known
-        if time.monotonic() >= self._heartbeat_at:
+        # The changes of a rewritten table do not fit its earlier records, so its snapshot must begin with this batch.
+        described, decoder.described = decoder.described, set()
+        if time.monotonic() >= self._heartbeat_at or (described and self._capture.has_rewritten(described)):
             must_commit = True
             if self._follow_tables(has_slot=True):
                 decoder.forget_layouts()
