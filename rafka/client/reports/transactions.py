@@ -267,6 +267,14 @@ def hanging_transactions(topology: Topology, topics: Iterable[str] | None) -> St
     return (yield from hanging_among(topology, producers))
 
 
+def hanging_where_led(topology: Topology) -> Steps[tuple[list[ActiveProducer], list[TopicPartition]]]:
+    """Return the hanging transactions of all partitions that have a leader, and the partitions that have none."""
+    places = set((yield from _partitions(topology, None)))
+    offline = {place for place in places if topology.leader(*place) not in topology.addresses}
+    producers = yield from describe_producers(topology, sorted(places - offline))
+    return (yield from hanging_among(topology, producers)), sorted(offline)
+
+
 def hanging_among(topology: Topology, producers: list[ActiveProducer]) -> Steps[list[ActiveProducer]]:
     """Keep the open transactions that no coordinator has, and that are still open after the coordinators were asked."""
     suspects = [producer for producer in producers if producer.start_offset is not None]

@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 
-from rafka.client.errors import ClientError
+from rafka.client.errors import ClientError, NotAuthorized
 from rafka.client.reports.groups import group_operations
 from rafka.core.security.acl.model import AclOperation
 from rafka.web.console.page import PageError, PageRequest
@@ -35,26 +35,30 @@ async def refuse_without(page: PageRequest, operation: AclOperation) -> None:
         raise PageError(f"This needs an ACL that allows your user {operation.label} on the cluster.", 403)
 
 
-async def group_grant(page: PageRequest, group_type: str) -> Grant | None:
-    """Return the user's rights on the page's group, if its coordinator tells them."""
-    with suppress(ClientError):
-        if (operations := await page.admin.perform(group_operations, page.text("id"), group_type)) > 0:
-            return Grant(operations)
-    return None
+async def group_grant(page: PageRequest, group: str, group_type: str = "classic") -> Grant | None:
+    """Return the user's rights on a group, if its coordinator tells them."""
+    try:
+        operations = await page.admin.perform(group_operations, group, group_type)
+    except NotAuthorized:  # every other right includes Describe
+        return Grant()
+    except ClientError:
+        return None
+    return Grant(operations) if operations >= 0 else None
 
 
-async def need_group_right(page: PageRequest, group_type: str, operation: AclOperation) -> None:
-    """Raise PageError if the coordinator is known to refuse the user an operation on the page's group."""
-    if (grant := await group_grant(page, group_type)) and not grant.allows(operation):
-        group = page.text("id")
+async def need_group_right(
+    page: PageRequest, operation: AclOperation, group: str, group_type: str = "classic"
+) -> None:
+    """Raise PageError if the coordinator is known to refuse the user an operation on a group."""
+    if (grant := await group_grant(page, group, group_type)) and not grant.allows(operation):
         raise PageError(
             f"This needs an ACL that allows your user {operation.label} on the group {group}.", 403
         )
 
 
-async def need_topic_right(page: PageRequest, operation: AclOperation) -> None:
-    """Raise PageError unless the user may do something with the page's topic, which the broker would then refuse."""
-    topic = page.text("topic")
+async def need_topic_right(page: PageRequest, operation: AclOperation, topic: str = "") -> None:
+    """Raise PageError if the brokers would refuse the user an operation on a topic, by default the page's."""
+    topic = topic or page.text("topic")
     if not (await page.admin.rights.on_topic(topic)).allows(operation):
         raise PageError(
             f"This needs an ACL that allows your user {operation.label} on the topic {topic}.", 403

@@ -253,6 +253,9 @@ def test_a_user_who_only_sees_a_group_is_offered_no_change_and_reads_no_error_co
             operator.alter_group_offsets("g", {("orders", 0): 0})
             seen = {"orders": ResourceType.TOPIC, "g": ResourceType.GROUP}
             operator.create_acls([Acl("User:vi", AclOperation.DESCRIBE, seen[name], name) for name in seen])
+            operator.create_acls([Acl("User:vi", AclOperation.READ, ResourceType.TOPIC, "dlq.g")])
+        secure.create_topic("dlq.g", 1)
+        secure.produce("dlq.g", b"letter")
         access = ClusterAccess(secure.bootstrap, ClientSecurity(secure.client_settings()))
         with console_of(secure, access=access, needs_login=True) as login:
             page = login.press("Log in", user="vi", password="views")
@@ -261,6 +264,14 @@ def test_a_user_who_only_sees_a_group_is_offered_no_change_and_reads_no_error_co
             fields = {"id": "g", "topic": "orders", **page.forms["Log out vi"][1]}
             for action in ("reset", "delete", "delete-offsets"):
                 assert page.client.post(f"/group/{action}", data=fields).status_code == 403
+            until(lambda: page.go("/dead-letters/dlq.g").rows, "the letter is shown")
+            assert page.go("/dead-letters/dlq.g").forms.keys() == {"Log out vi"}
+            for action in ("", "/dismiss", "/0/0", "/0/0/dismiss"):
+                answer = page.client.post(f"/dead-letters/dlq.g{action}", data=fields)
+                assert (answer.status_code, "Read on the group rafka-redrive.dlq.g" in answer.text) == (
+                    403,
+                    True,
+                )
             refused = page.go("/topics/orders/settings")
             assert (refused.status, "_FAILED" in refused.text) == (403, False)
 

@@ -1,5 +1,6 @@
 """A figure that is old or unknown says so, and a part that fails leaves the rest of its page."""
 
+import re
 import time
 
 import pytest
@@ -147,5 +148,5 @@ def test_a_partition_without_a_leader_makes_no_sum_look_whole():
         assert (
             "has no leader" in console.go("/topics/spread/produce").press("Send file", ("a.txt", b"a")).text
         )
-        page = console.go("/transactions", hanging="on")
-        assert (page.status, "Hanging transactions cannot be shown now" in page.text) == (200, True)
+        rest = r"not be searched: .*spread-\d.* No transaction hangs in the other partitions"
+        until(lambda: re.search(rest, console.go("/transactions", hanging="on").text), "the rest is searched")

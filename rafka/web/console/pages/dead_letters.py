@@ -12,7 +12,13 @@ from typing import TypeVar
 
 from starlette.responses import Response
 
-from rafka.client.dead_letters.letters import SHARE_PREFIX, DeadLetter, LetterContent, dead_letter
+from rafka.client.dead_letters.letters import (
+    SHARE_PREFIX,
+    DeadLetter,
+    LetterContent,
+    dead_letter,
+    redrive_group,
+)
 from rafka.client.dead_letters.plan import plan_all, plan_one, waiting_letters
 from rafka.client.dead_letters.progress import RedriveProgress, read_progress
 from rafka.client.dead_letters.queues import describe_queue, program_graph, program_of, queue_names
@@ -26,9 +32,11 @@ from rafka.client.script import Steps, persist
 from rafka.core.errors import RafkaError
 from rafka.core.record.builder import Record
 from rafka.core.record.reader import RecordRow
+from rafka.core.security.acl.model import AclOperation
 from rafka.formats.units import counted
 from rafka.web.console.errors import explained
 from rafka.web.console.page import PageError, PageRequest, SortKeys
+from rafka.web.console.permissions import group_grant, need_group_right, need_topic_right
 from rafka.web.console.records.content import MASK, RecordContent, ShownRecord
 from rafka.web.console.records.query import PAGE_RECORDS, RecordQuery, linked_record, ranges_of, ranges_text
 from rafka.web.console.records.scan import CODECS, RecordScan
@@ -131,6 +139,7 @@ async def queue(page: PageRequest) -> Response:
         is_exact = False
     return page.render(
         "group/letters.html",
+        grant=await group_grant(page, redrive_group(query.topic)),
         letters=result.records,
         facts=facts,
         stack_traces=stack_traces,
@@ -145,6 +154,7 @@ async def queue(page: PageRequest) -> Response:
 
 async def redrive_one(page: PageRequest) -> Response:
     """Send one letter's record back."""
+    await _need_progress_right(page)
     letter = dead_letter(*await linked_record(page))
     state = await page.admin.perform(record_state, letter.queue, letter.offset)
     if state in (ABORTED, OPEN):
@@ -156,6 +166,7 @@ async def redrive_one(page: PageRequest) -> Response:
         raise PageError(_sentence(letter.offset, record))
     assert letter.origin is not None
     target = letter.origin.topic_partition
+    await need_topic_right(page, AclOperation.WRITE, target.topic)
     back = url("/dead-letters", letter.queue.topic)
     plan = await page.admin.perform(plan_one, letter.queue, letter.offset, CODECS)
     has_passed = await _has_passed(page, letter)
@@ -179,6 +190,7 @@ async def redrive_all(page: PageRequest) -> Response:
     """Send back the records of the letters that were waiting when the question was asked."""
     topic = page.text("topic")
     back = url("/dead-letters", topic)
+    await _need_progress_right(page)
     plan = await _run(page, lambda: plan_all(page.admin.topology, topic, CODECS, LETTERS_MAX))
     effects = [
         f"This appends the failed records of {counted(plan.targets.total(), 'letter')} to their topics.",
@@ -206,6 +218,7 @@ async def redrive_all(page: PageRequest) -> Response:
 
 async def dismiss_one(page: PageRequest) -> Response:
     """Stop one letter from waiting."""
+    await _need_progress_right(page)
     letter = dead_letter(*await linked_record(page))
     back = url("/dead-letters", letter.queue.topic)
     if await _has_passed(page, letter):
@@ -220,6 +233,7 @@ async def dismiss_all(page: PageRequest) -> Response:
     """Dismiss the letters that were waiting when the question was asked."""
     topic = page.text("topic")
     back = url("/dead-letters", topic)
+    await _need_progress_right(page)
     ranges, letters = await _run(page, lambda: waiting_letters(page.admin.topology, topic, CODECS))
     waiting = {partition.partition: offsets for partition, offsets in ranges.items()}
     effect, plan = f"This dismisses {letters}. {DISMISSAL}", {"plan": ranges_text(waiting)}
@@ -228,6 +242,11 @@ async def dismiss_all(page: PageRequest) -> Response:
     planned = ranges_of(page.content("plan"))
     await _dismiss(page, {TopicPartition(topic, index): offsets for index, offsets in planned.items()})
     return page.done("Dismissed the letters.", back)
+
+
+async def _need_progress_right(page: PageRequest) -> None:
+    """Refuse a user who could not note that a letter no longer waits."""
+    await need_group_right(page, AclOperation.READ, redrive_group(page.text("topic")))
 
 
 def _starts(ranges: Mapping[int, range]) -> dict[int, int]:

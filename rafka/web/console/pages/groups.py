@@ -172,7 +172,7 @@ async def detail(page: PageRequest) -> Response:
     return page.render(
         "group/detail.html",
         group=lag.group,
-        grant=await group_grant(page, lag.group.type),
+        grant=await group_grant(page, page.text("id"), lag.group.type),
         lag=lag,
         places=partitions,
         members=page.ordered(lag.group.members, MEMBER_ORDERS),
@@ -212,7 +212,7 @@ async def reset(page: PageRequest) -> Response:
     """Show the effect of a reset, and then commit exactly the offsets that were shown."""
     name = page.text("id")
     lag = await _inactive(page)
-    await need_group_right(page, lag.group.type, AclOperation.READ)
+    await need_group_right(page, AclOperation.READ, page.text("id"), lag.group.type)
     before = await _chosen(page, lag)
     goal = _goal(page)
     after = await page.admin.perform(reset_targets, before, goal)
@@ -261,7 +261,7 @@ async def delete(page: PageRequest) -> Response:
     name = page.text("id")
     await page.admin.perform(lambda _: check_deletable(name))
     lag = await _inactive(page)
-    await need_group_right(page, lag.group.type, AclOperation.DELETE)
+    await need_group_right(page, AclOperation.DELETE, page.text("id"), lag.group.type)
     effect = (
         f"This deletes {name} and its offsets in {counted(len(lag.partitions), 'partition')}. "
         "A consumer that joins it later starts as in a new group."
@@ -286,7 +286,7 @@ async def delete_topic_offsets(page: PageRequest) -> Response:
     }
     if not offsets:
         raise PageError(f"{name} has no offsets in {topic}.", 404)
-    await need_group_right(page, lag.group.type, AclOperation.DELETE)
+    await need_group_right(page, AclOperation.DELETE, page.text("id"), lag.group.type)
     effect = f"This deletes the offsets of {name} in {topic}. It would read that topic as a new group does."
     table = [
         ("Topic", "Partition", "Offset"),

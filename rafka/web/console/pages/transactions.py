@@ -7,7 +7,7 @@ from starlette.responses import Response
 from rafka.client.reports.transactions import (
     TransactionDescription,
     abort_summary,
-    hanging_transactions,
+    hanging_where_led,
     list_transactions,
 )
 from rafka.formats.units import counted
@@ -31,9 +31,10 @@ async def listing(page: PageRequest) -> Response:
     """Show the transactions. The search for hanging ones asks every partition, so it runs on demand."""
     listed, listing_failure = await part_of_page(page, page.admin.perform(list_transactions))
     transactions = sorted(listed or [], key=lambda transaction: not transaction.is_open)
-    hanging, search_failure = None, ""
+    search, search_failure = None, ""
     if page.text("hanging"):
-        hanging, search_failure = await part_of_page(page, page.admin.perform(hanging_transactions, None))
+        search, search_failure = await part_of_page(page, page.admin.perform(hanging_where_led))
+    hanging, unsearched = search or (None, [])
     return page.render(
         "transactions.html",
         transactions=page.listed(
@@ -41,6 +42,7 @@ async def listing(page: PageRequest) -> Response:
         ),
         listing_failure=listing_failure,
         hanging=hanging,
+        unsearched=unsearched,
         search_failure=search_failure,
         now_ms=time.time_ns() // 1_000_000,
     )
