@@ -7,7 +7,7 @@ from typing import Any, NamedTuple, TypeAlias
 import attrs
 import msgspec
 
-from rafka.client.consumer.partition import ConsumerRecord
+from rafka.client.batches.reader import ConsumerRecord
 from rafka.connect.errors import RejectedRecord
 from rafka.formats.datatypes import DataType, exact_number, plain_json
 from rafka.formats.quick_json import json_lines, json_number
