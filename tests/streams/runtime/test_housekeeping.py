@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from rafka.client.group.coordinator import CoordinatorClient
+from rafka.client.network.link import InFlightRequest
 from rafka.client.network.script_runner import ScriptRunner
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import ClientOutbox
@@ -34,8 +35,8 @@ class OneNode:
     def __init__(self):
         self.calls = []
 
-    def ask(self, request, *_, **__):
-        self.calls.append(SimpleNamespace(request=request, answer=None, error=None))
+    def ask(self, request, owner, now, *, node=None, lane="", **_):
+        self.calls.append(InFlightRequest(request, owner, node, lane, now.mono))
         return self.calls[-1]
 
 
