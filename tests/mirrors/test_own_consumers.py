@@ -284,7 +284,8 @@ def test_pipelines_whose_positions_are_copied_apart_from_their_output_report_a_f
     until(lambda: west.committed(f"connect-{tasks[1].pipeline}"), "the offsets have followed")
     until(lambda: committed(west, f"connect-{tasks[0].pipeline}-offsets"), "the positions have followed")
     until(lambda: committed(west, "counts") and committed(west, "orders"), "the records have followed")
-    clusters.mirror(west, move, "dr")
+    # At a consistent point, positions and output would agree.
+    clusters.mirror(west, move, "dr", *["--newest"] * (move == "failover"))
     assert [drain(west, task).gaps for task in tasks] == [gaps, gaps]
     assert [drain(west, task).gaps for task in tasks] == [0, 0]
     assert values(committed(west, "counts")) == [{"n": 0}]
