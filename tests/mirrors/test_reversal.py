@@ -61,7 +61,7 @@ def test_a_failover_back_is_the_later_one_even_if_the_reversed_mirror_has_never_
     west.drive(fail_over("m"))
     east.write("t", (b"k", b"never copied"))
     follow_back(east, west)
-    east.drive(fail_over("m"))
+    east.drive(fail_over("m", allows_loss=True))
     mend()
     east.write("t", (b"k", b"live"))
     follow_back(west, east)

@@ -10,6 +10,7 @@ from rafka.client.mirrors.rejoin import rejoin
 from rafka.client.mirrors.rewind import reverse, truncate, truncate_logs
 from rafka.client.mirrors.status import alter_mirror
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
+from rafka.core.metadata.features import PREVIOUS_RELEASE
 from rafka.core.metadata.image import BROKER
 from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.node.free_space import INTERVAL_NS
@@ -18,7 +19,8 @@ from rafka.core.node.quorum.restored_copy import RESTORED
 from rafka.core.time_units import MS
 from rafka.sim.clients.library_driver import WALL_MS
 from rafka.sim.clients.scripted_client import Wait
-from tests.mirrors.pair import CODECS, cut, sites
+from tests.mirrors.pair import CODECS, SETTINGS, cut, sites
+from tests.mirrors.released_site import unfinalized
 from tests.mirrors.steps import FIRST
 
 STORE = {
@@ -137,7 +139,9 @@ def test_a_failback_cuts_inside_an_object_and_reopens_a_transaction_in_it():
     assert (east.status().problems, east.status().notices) == ([], [])
 
 
-def test_a_rewind_goes_back_before_an_aborted_transaction_that_spans_two_objects():
+@pytest.mark.parametrize("stored_end", [2, 3], ids=["marker on the disk", "marker in the store"])
+def test_a_rewind_goes_back_before_an_aborted_transaction_that_begins_in_the_store(stored_end, monkeypatch):
+    monkeypatch.setattr(PointFloor, "final_end", lambda _floor, stable, *_: min(stable, stored_end))
     east, west = tiered_pair(configs=TIERED | {"segment.ms": "100"})
     write(east, b"old")
     await_eviction(west)
@@ -150,12 +154,12 @@ def test_a_rewind_goes_back_before_an_aborted_transaction_that_spans_two_objects
         yield machine.transactions.abort(transaction)
 
     east.run(make_producer, transact, transactional_id="x")
-    west.until(lambda: west.range("t") == (0, 3))
-    await_eviction(west)
-    extents = west.logs("t")[0].remote.extents
-    assert [extents.at(index).end_offset for index in range(len(extents))] == [1, 2, 3]
+    (log,) = west.logs("t")
+    west.until(lambda: log.log_start_offset == stored_end)
+    extents = log.remote.extents
+    assert [extents.at(index).end_offset for index in range(len(extents))] == [1, 2, 3][:stored_end]
     mend = cut(east, west)
-    west.drive(truncate_logs("m", [AlteredMirrorTopic(name="t")], {FIRST: 2}))
+    west.drive(truncate_logs("m", [AlteredMirrorTopic(name="t")], {FIRST: 2}, {FIRST: 3}))
     assert west.range("t") == (0, 1)
     mend()
     await_copy(west, east)
@@ -175,6 +179,74 @@ def test_a_drill_whose_records_were_uploaded_is_undone():
     west.drive(rejoin("m", (), CODECS, WALL_MS), east)
     await_copy(west, east)
     assert west.values("t") == [b"old", b"shared", b"real"]
+
+
+def pair_that_copies_again(configs):
+    """Return clusters whose copy has dropped the record "shared" in a `rejoin`, and the function that mends their link."""
+    east, west = tiered_pair(configs=configs)
+    write(east, (b"key", b"shared"))
+    await_copy(west, east)
+    west.drive(fail_over("m"))
+    write(west, (b"key", b"own"))
+    if configs is TIERED:
+        await_eviction(west)
+    mend = cut(east, west)
+    west.drive(rejoin("m", (), CODECS, WALL_MS), east)
+    assert west.values("t") == []
+    return east, west, mend
+
+
+@pytest.mark.parametrize("configs", [TIERED, {"cleanup.policy": "compact"}], ids=["tiered", "compacted"])
+def test_a_failover_is_refused_until_the_records_that_a_rewind_has_dropped_are_copied_again(configs):
+    _, west, mend = pair_that_copies_again(configs)
+    west.hosts[0].crash(power=True)
+    west.serve()
+    with pytest.raises(BrokerError, match=r"t-0 is still copying .* offset 1 .* --allow-loss"):
+        west.drive(fail_over("m"))
+    mend()
+    west.until(lambda: not west.status().recopying)
+    west.drive(fail_over("m"))
+    assert west.values("t") == [b"shared"]
+
+
+def test_a_failover_with_consent_gives_up_the_dropped_records():
+    _, west, _ = pair_that_copies_again(TIERED)
+    west.drive(fail_over("m", allows_loss=True))
+    write(west, b"new")
+    assert west.values("t") == [b"new"]
+
+
+@pytest.mark.simulator
+def test_copies_are_tiered_and_tiered_topics_fail_back_only_after_finalize():
+    (east,) = sites(1, **STORE)
+    east.admin("create_topic", "t", configs=TIERED)
+    write(east, b"a")
+    store = {key.replace("_", "."): text for key, text in STORE.items()}
+    north = unfinalized(
+        east.world, PREVIOUS_RELEASE, SETTINGS | store | {"offsets.topic.replication.factor": "1"}
+    )
+    north.restart_upgraded()
+    north.follow(east)
+    north.has("t", 1)
+    north.until(lambda: any("remote.storage.enable" in notice for notice in north.status().notices))
+    assert "remote.storage.enable" not in overrides(north)
+    with pytest.raises(BrokerError, match="rafka upgrade finalize"):
+        north.admin("alter_configs", "t", TIERED)
+
+    north.admin("create_topic", "own", configs=TIERED)
+    north.until(lambda: north.write("own", b"shared") == 0)
+    east.follow(north, "back", topics_include="own")
+    east.has("own", 1)
+    east.drive(fail_over("back"))
+    settings = {"bootstrap.servers": ",".join(east.servers)}
+    with pytest.raises(ClientError, match="rafka upgrade finalize"):
+        north.drive(reverse("back", settings, (), CODECS), east)
+    assert north.write("own", b"still writable") == 1
+
+    north.finalize()
+    await_eviction(north)
+    assert north.values("t") == [b"a"]
+    assert north.drive(reverse("back", settings, (), CODECS), east).saved == {"own.unmirrored": 1}
 
 
 def pair_beyond_a_point():

@@ -69,7 +69,7 @@ from rafka.core.config.remote.mirror import (
 )
 from rafka.core.config.setting import entries
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.mirrors.model import SCHEMAS_LEFT_OUT, UNREVERSED, MirrorAction
+from rafka.core.metadata.mirrors.model import SCHEMAS_LEFT_OUT, UNREVERSED, MirrorAction, recopy_refusal
 from rafka.core.regex.pattern import Pattern
 from rafka.core.shape import evolve
 from rafka.formats.units import counted, without_unit
@@ -479,6 +479,11 @@ def promote(  # noqa: PLR0913 – the options of a command
 )
 @click.option("--newest", is_flag=True, help="Keep all copied records, even if that splits transactions.")
 @click.option("--drill", is_flag=True, help="Fail over only as a test, which `rafka mirror rejoin` undoes.")
+@click.option(
+    "--allow-loss",
+    is_flag=True,
+    help="Fail over even if records that a rejoin, reverse or truncation has dropped are not copied again yet.",
+)
 @with_dry_run
 @with_timeout
 @with_broker
@@ -489,6 +494,7 @@ def failover(  # noqa: PLR0913 – one for each option
     consistent: bool,
     newest: bool,
     drill: bool,
+    allow_loss: bool,
     dry_run: bool,
     timeout: float,
     bootstrap: str,
@@ -510,16 +516,26 @@ def failover(  # noqa: PLR0913 – one for each option
     with clusters_of(bootstrap) as clusters:
         before = clusters.run(status_of(name))
         consistent = consistent or (not newest and needs_point(before, topics))
+        for partition, end in before.recopying.items():
+            if topics and partition.topic not in topics:
+                continue
+            if allow_loss:
+                warn([f"{partition} may lack records below offset {end} that it once had"])
+            elif dry_run:
+                raise RafkaError(recopy_refusal(str(partition), end))
         if dry_run:
             findings = move_findings(clusters, before, topics, waits=False)
             findings += point_findings(before, int(time.time() * 1000)) if consistent else ()
             show_findings(name, findings, as_json=as_json, is_dry_run=True)
             return
         if consistent:
-            done = clusters.run(fail_over_consistently(name, Compression(), is_drill=drill), timeout)
+            procedure = fail_over_consistently(name, Compression(), is_drill=drill, allows_loss=allow_loss)
+            done = clusters.run(procedure, timeout)
             stopped, report = done.topics, consistent_report(done, int(time.time() * 1000))
         else:
-            stopped = clusters.run(moves.fail_over(name, topics, is_drill=drill), timeout)
+            stopped = clusters.run(
+                moves.fail_over(name, topics, is_drill=drill, allows_loss=allow_loss), timeout
+            )
             # The look-ups come second, because a failover must not wait for anything.
             report = plain_report(clusters, before, stopped)
         programs = programs_at(clusters, before, topics, with_source=False)

@@ -96,7 +96,7 @@ def needs_point(status: MirrorStatus, names: Sequence[str]) -> bool:
 
 
 def fail_over_consistently(
-    name: str, codecs: Codecs, *, is_drill: bool = False
+    name: str, codecs: Codecs, *, is_drill: bool = False, allows_loss: bool = False
 ) -> MirrorProcedure[ConsistentFailover]:
     """Fail all topics of a mirror over to its consistent point. Raises ClientError if it has none."""
     status = yield from status_of(name, with_point_offsets=True)
@@ -122,7 +122,9 @@ def fail_over_consistently(
     # An offset that the mirror had sent before it was paused may have arrived since.
     changed += yield from groups.restore()
     # `is_promotion` keeps pipelines from warning of a loss: their output and their offsets match at the point.
-    topics = yield from fail_over(name, is_promotion=True, is_drill=is_drill, is_consistent=True)
+    topics = yield from fail_over(
+        name, is_promotion=True, is_drill=is_drill, is_consistent=True, allows_loss=allows_loss
+    )
     return ConsistentFailover(topics, status.point_ms, saved, sorted(set(changed)), deleted)
 
 
@@ -174,7 +176,7 @@ def _return_to(
         partition: ranges[partition].end if partition in ranges else -1 for partition in ends
     }
     topics = [AlteredMirrorTopic(name=topic) for topic in names]
-    yield from truncate_logs(name, topics, offsets_by_partition, is_to_point=True)
+    yield from truncate_logs(name, topics, offsets_by_partition, {}, is_to_point=True)
     return saved
 
 

@@ -11,9 +11,10 @@ settings and group offsets.
 """
 
 from collections.abc import Sequence
+from typing import Final
 
 from rafka.client.capabilities import ask_is_rafka
-from rafka.client.errors import ClientError
+from rafka.client.errors import BrokerError, ClientError
 from rafka.client.mirrors.group_moves import await_groups
 from rafka.client.mirrors.procedure import (
     MirrorProcedure,
@@ -39,11 +40,13 @@ from rafka.client.offsets import LATEST, READ_COMMITTED, TopicPartition
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
 from rafka.core.config.remote.mirror import SOURCE_CLUSTER, TOPIC_PREFIX
 from rafka.core.config.topic import MIRROR_STATE, MIRRORING, READ_ONLY, STOPPING
-from rafka.core.errors import RafkaError
+from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.metadata.mirrors.model import GROUPS_UNSURE, Mirror, MirrorAction, MirrorFact
 from rafka.core.shape import value
 
 TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
+RECOPY_WAIT_MS: Final = 3_000
+RECOPY_POLL_MS: Final = 250
 REPLACED = "the source has another topic"
 SourceEnds = dict[TopicPartition, int]
 """The end offsets of the source's partitions, under the topic names that they have in the target cluster."""
@@ -85,24 +88,23 @@ def fail_over(
     is_promotion: bool = False,
     is_drill: bool = False,
     is_consistent: bool = False,
+    allows_loss: bool = False,
 ) -> MirrorProcedure[list[MirrorTopicStatus]]:
     """Stop following the source, and return the topics once they take writes. Without `topics`, all fail over.
 
     `is_promotion` says that everything has been copied, so that pipelines need not report a possible loss.
     With `is_drill`, the topics keep all copied records until `rejoin` undoes the failover.
     `is_consistent` says that the topics have been truncated to a consistent point, which `reverse` must know.
+    Without `allows_loss`, the brokers refuse a topic that still lacks records which a rewind has dropped.
     """
     wanted = [AlteredMirrorTopic(name=topic) for topic in topics]
-    revision = yield from at(
-        TARGET,
-        alter_mirror,
+    revision = yield from _begin_failover(
         name,
-        MirrorAction.FAILOVER,
-        None,
         wanted,
         is_promotion=is_promotion,
         is_drill=is_drill,
         is_to_point=is_consistent,
+        allows_loss=allows_loss,
     )
     while True:
         status = yield from status_of(name, revision=revision)
@@ -121,6 +123,19 @@ def fail_over(
             return chosen(status, topics)
         else:
             yield Patience("a broker does not know yet that the topics take writes")
+
+
+def _begin_failover(name: str, topics: list[AlteredMirrorTopic], **flags: bool) -> MirrorProcedure[int]:
+    """Ask for a failover, and return the new revision. Wait a moment for what is being copied again."""
+    left_ms = RECOPY_WAIT_MS
+    while True:
+        try:
+            return (yield from at(TARGET, alter_mirror, name, MirrorAction.FAILOVER, None, topics, **flags))
+        except BrokerError as error:
+            if error.code != ErrorCode.POLICY_VIOLATION or left_ms <= 0:
+                raise
+            left_ms -= RECOPY_POLL_MS
+            yield Patience(str(error), RECOPY_POLL_MS)
 
 
 def need_no_drill(status: MirrorStatus, topics: Sequence[str], where: str) -> None:

@@ -123,6 +123,7 @@ def rejoin(name: str, topics: Sequence[str], codecs: Codecs, now_ms: int) -> Mir
         )
         for topic in stopped
     ]
+    shared_ends = dict(cuts)
     # An object records which of its transactions the failover has aborted, so those are copied again.
     for topic in stopped:
         for progress in topic.partitions:
@@ -130,7 +131,7 @@ def rejoin(name: str, topics: Sequence[str], codecs: Codecs, now_ms: int) -> Mir
                 cut = diverged.get(partition, PartitionCut(cuts[partition]))
                 cuts[partition] = min([cut.unchanged_end, *progress.aborted.values()])
     cuts |= dict.fromkeys(recopied, 0)
-    yield from truncate_logs(name, followed, cuts, is_rejoin=True)
+    yield from truncate_logs(name, followed, cuts, shared_ends, is_rejoin=True)
     return Rejoining(cuts, recopied, saved, groups, own_groups, own_topics, duplicates)
 
 

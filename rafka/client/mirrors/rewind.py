@@ -471,7 +471,8 @@ def _rewind(
     saved = yield from save_lost({**cuts, **whole}, ends, codecs)
     if revoked:
         yield from at(TARGET, lambda _: delete_acls(revoked))
-    yield from truncate_logs(name, topics, {partition: offsets.get(partition, -1) for partition in ends})
+    shared_ends = {partition: min(cut.offset, ends[partition]) for partition, cut in cuts.items()}
+    yield from truncate_logs(name, topics, dict.fromkeys(ends, -1) | offsets, shared_ends)
     return Rewinding({partition: cut.offset for partition, cut in cuts.items()}, saved, groups, list(whole))
 
 
@@ -499,11 +500,20 @@ def replicated_ends(
 
 
 def truncate_logs(
-    name: str, topics: list[AlteredMirrorTopic], offsets: Mapping[TopicPartition, int], **flags: bool
+    name: str,
+    topics: list[AlteredMirrorTopic],
+    offsets: Mapping[TopicPartition, int],
+    shared_ends: Mapping[TopicPartition, int],
+    **flags: bool,
 ) -> MirrorProcedure[None]:
-    """Have the brokers truncate topics, and wait for that. `offsets` has all their partitions; -1 leaves one alone."""
+    """Have the brokers truncate topics, and wait for that. `offsets` has all their partitions; -1 leaves one alone.
+
+    A partition that is truncated below its offset in `shared_ends` cannot fail over until it has reached that again.
+    """
     for topic in topics:
-        topic.offsets = [offsets[partition] for partition in sorted(offsets) if partition.topic == topic.name]
+        partitions = [partition for partition in sorted(offsets) if partition.topic == topic.name]
+        topic.offsets = [offsets[partition] for partition in partitions]
+        topic.shared_ends = [shared_ends.get(partition, offsets[partition]) for partition in partitions]
     revision = yield from at(TARGET, alter_mirror, name, MirrorAction.REWIND, None, topics, **flags)
     yield from await_truncation(name, revision)
 

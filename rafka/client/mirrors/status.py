@@ -214,6 +214,15 @@ class MirrorStatus:
         return {partition: offsets[0] for partition, offsets in facts if offsets}
 
     @property
+    def recopying(self) -> dict[TopicPartition, int]:
+        """The offsets up to which partitions must copy again the records that a rewind has dropped."""
+        return {
+            partition: progress.facts[MirrorFact.RECOPY][0]
+            for partition, progress in self.followed_by_place.items()
+            if MirrorFact.RECOPY in progress.facts
+        }
+
+    @property
     def uncompared(self) -> list[TopicPartition]:
         """The partitions of which it is unknown whether the source still has their records."""
         return [

@@ -28,7 +28,15 @@ class MirrorSettingChange(Message):
 
 
 class AlteredMirrorTopic(Message):
-    __slots__ = ("name", "source_topic_id", "origins", "offsets", "source_epoch", "earlier_ids")
+    __slots__ = (
+        "name",
+        "source_topic_id",
+        "origins",
+        "offsets",
+        "source_epoch",
+        "earlier_ids",
+        "shared_ends",
+    )
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
@@ -38,6 +46,7 @@ class AlteredMirrorTopic(Message):
         ("offsets", "[]int64", None, "0+", "", "", (), False),
         ("source_epoch", "int32", None, "0+", "", "", 0, False),
         ("earlier_ids", "[]uuid", None, "0+", "", "0:0+", (), False),
+        ("shared_ends", "[]int64", None, "0+", "", "1:0+", (), False),
     )
 
     def __init__(
@@ -49,6 +58,7 @@ class AlteredMirrorTopic(Message):
         offsets: list[int] | None = None,
         source_epoch: int = 0,
         earlier_ids: list[Uuid] | None = None,
+        shared_ends: list[int] | None = None,
     ) -> None:
         self.name: str = name
         self.source_topic_id: Uuid = source_topic_id
@@ -56,6 +66,7 @@ class AlteredMirrorTopic(Message):
         self.offsets: list[int] = [] if offsets is None else offsets
         self.source_epoch: int = source_epoch
         self.earlier_ids: list[Uuid] = [] if earlier_ids is None else earlier_ids
+        self.shared_ends: list[int] = [] if shared_ends is None else shared_ends
 
 
 class AdoptedAcl(Message):
@@ -112,6 +123,7 @@ class AlterMirrorRequest(Message):
         "is_rejoin",
         "adopted_acls",
         "adopted_entities",
+        "allows_loss",
     )
     API_KEY: ClassVar[int] = 10003
     VERSIONS = range(0, 1)
@@ -127,6 +139,7 @@ class AlterMirrorRequest(Message):
         ("is_rejoin", "bool", None, "0+", "", "3:0+", False, False),
         ("adopted_acls", "[]struct", AdoptedAcl, "0+", "", "4:0+", (), False),
         ("adopted_entities", "[]string", None, "0+", "", "5:0+", (), False),
+        ("allows_loss", "bool", None, "0+", "", "6:0+", False, False),
     )
 
     def __init__(
@@ -142,6 +155,7 @@ class AlterMirrorRequest(Message):
         is_rejoin: bool = False,
         adopted_acls: list[AdoptedAcl] | None = None,
         adopted_entities: list[str] | None = None,
+        allows_loss: bool = False,
     ) -> None:
         self.name: str = name
         self.action: int = action
@@ -153,3 +167,4 @@ class AlterMirrorRequest(Message):
         self.is_rejoin: bool = is_rejoin
         self.adopted_acls: list[AdoptedAcl] = [] if adopted_acls is None else adopted_acls
         self.adopted_entities: list[str] = [] if adopted_entities is None else adopted_entities
+        self.allows_loss: bool = allows_loss

@@ -221,6 +221,17 @@ def _is_tiered_copy(own: Mapping[str, str]) -> bool:
     return own.get(MIRROR_STATE) == MIRRORING and is_tiered(own)
 
 
+def _has_recopies(image: Image) -> bool:
+    from rafka.core.metadata.mirrors.model import MirrorFact, fact
+
+    return any(
+        fact(image, name, partition.index, MirrorFact.RECOPY)
+        for name, own in image.topic_configs.items()
+        if own.get(MIRROR_STATE) == MIRRORING
+        for partition in image.topics[name].partitions
+    )
+
+
 def _has_mirrored_entities(image: Image) -> bool:
     return any(key[:2] == (CONFIG, MIRRORED_ENTITY) for key in image.carried)
 
@@ -291,6 +302,9 @@ MIRRORED_ENTITIES: Final = Capability(
 UNDONE_FAILOVERS: Final = Capability("records of undone failovers", is_required=_has_discarded_epochs)
 RESUMABLE_PROMOTIONS: Final = Capability("records of interrupted promotions", is_required=_has_freezes)
 TIERED_COPIES: Final = Capability("tiered copies in mirrors", release=RELEASE, is_on_topic=_is_tiered_copy)
+RECOPIES: Final = Capability(
+    "checks of a failover after a rewind", release=RELEASE, is_required=_has_recopies
+)
 
 TIERING: Final = Capability("tiered topics", is_required=_has_extents, is_on_topic=is_tiered)
 DISKLESS_TOPICS: Final = Capability("diskless topics", is_on_topic=is_diskless)
@@ -307,7 +321,7 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(TENANTS, RECEIPTS, SCHEMA_CHECKS, ENCRYPTION, GROUP_ACLS, TOPIC_BOUNDS, REVOCATIONS),
     *(RACKS, DELAYED_RETRIES, TOPIC_ORIGINS),
     *(MIRRORS, HISTORIES, MIRROR_PROTECTIONS, MIRROR_RECOVERY, MIRRORED_ENTITIES),
-    *(UNDONE_FAILOVERS, RESUMABLE_PROMOTIONS, TIERED_COPIES),
+    *(UNDONE_FAILOVERS, RESUMABLE_PROMOTIONS, TIERED_COPIES, RECOPIES),
     *(TIERING, DISKLESS_TOPICS, TIERING_ENDS, OBJECT_STORE, STORE_IDENTITIES),
     *(BACKUPS, CLOSED_RESTORES, ERASURES),
 )

@@ -61,6 +61,10 @@ class PartitionPolicy:
         """Return the offset to which the partition is being truncated, on its disks and in the object store, if any."""
         return None
 
+    def is_recopying(self, _topic: str, _index: int, /) -> bool:
+        """Return whether a truncation has gone back further than the history that the partition keeps."""
+        return False
+
     def epoch_at_end(self, _log: Log, leader_epoch: int, _end_offset: int, /) -> int:
         """Return the leader epoch that ListOffsets reports with the partition's latest offset."""
         return leader_epoch

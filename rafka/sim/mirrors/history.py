@@ -124,6 +124,8 @@ class PartitionHistory:
     """Whether committed batches were ever cut off."""
     lost: set[StoredRecord] = attrs.field(factory=set)
     """The visible records that were ever cut off, or whose commit marker was."""
+    dropped: set[StoredRecord] = attrs.field(factory=set)
+    """The records that rewinds have cut off since the last failover."""
     skipped: set[tuple[int, ...]] = attrs.field(factory=set)
     """The ranges (start, end) that the source deleted before the mirror had copied them (`MirrorFact.SKIPPED`).
 

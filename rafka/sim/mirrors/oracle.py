@@ -58,6 +58,8 @@ class MirrorOracle:
         """The records that rewinds have cut off or hidden, and that must have been saved."""
         self._straddling: set[StoredRecord] = set()
         """The committed records that the brokers have kept when they lowered a rewind past their marker."""
+        self._has_allowed_loss = False
+        """Whether the operator has failed over with --allow-loss."""
         self._own_deletions: set[Partition] = set()
         """The replicas that began to raise their log start before they copied, and have not finished."""
 
@@ -190,6 +192,7 @@ class MirrorOracle:
                 record for record in before if record.offset < offset and record not in kept
             )
         self._given_up += [(history, record) for record in before if record not in kept]
+        history.dropped.update(record for record in before if record.offset >= offset)
 
     def _original(
         self, copy: StoredBatch, history: PartitionHistory, source: PartitionHistory | None
@@ -317,6 +320,16 @@ class MirrorOracle:
         if lost := set(former.needed()).difference(successor.visible()):
             raise Violation("MR7", f"{successor} is promoted without {min(lost)}")
 
+    def failed_over(
+        self, former: PartitionHistory, successor: PartitionHistory, cut: int, *, allows_loss: bool
+    ) -> None:
+        """Check that a failover loses no record that both clusters had before a rewind, unless the operator agrees."""
+        self.ledger.count("failovers with --allow-loss" if allows_loss else "MR15")
+        self._has_allowed_loss |= allows_loss
+        shared, successor.dropped = successor.dropped.intersection(former.needed()), set()
+        if not allows_loss and (lost := [record for record in shared if record.offset >= cut]):
+            raise Violation("MR15", f"{successor} has failed over without {min(lost)}, which it once had")
+
     def rewinds_ended(self, kept: Iterable[PartitionHistory]) -> None:
         """Check that every record that a rewind has cut off or hidden is still somewhere.
 
@@ -341,9 +354,10 @@ class MirrorOracle:
         self.ledger.count("MR14")
         visible = [record for record in history.visible() if record.offset in offsets]
         extra = set(records).difference(visible)
-        if extra & self._straddling:
+        if self._has_allowed_loss and extra & self._straddling:
             self.ledger.excuse(RECOPIED_IN_PART)
-        if extra := extra - self._straddling:
+            extra -= self._straddling
+        if extra:
             raise Violation("MR14", f"{history} serves {min(extra)}, which it has not committed")
         needed = (record for record in history.needed() if record.offset < offsets.stop)
         if missing := {record for record in needed if record.offset in history.offsets}.difference(records):

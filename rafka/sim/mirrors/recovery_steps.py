@@ -17,7 +17,6 @@ from typing import Final
 
 from rafka.client.errors import ClientError
 from rafka.client.mirrors.consistent import fail_over_consistently
-from rafka.client.mirrors.failover import fail_over
 from rafka.client.mirrors.rejoin import rejoin
 from rafka.client.mirrors.rewind import reverse
 from rafka.core.errors import ErrorCode
@@ -101,6 +100,8 @@ class RecoverySteps:
         self._operator.insist(
             "failover", lambda: self._operator.standby.drive(procedure(), None, PATIENCE_MS)
         )
+        for partition in PLACES:  # the records after the point are dropped on purpose
+            self._operator.history(self._operator.standby, partition).dropped.clear()
         self.check_application(self._operator.standby)
         self._check_changelog("MR9")
 
@@ -127,10 +128,7 @@ class RecoverySteps:
             self._await_point()
             self._fail_over_consistently(is_drill=True)
         else:
-            self._oracle.has_forked = True
-            self._operator.insist(
-                "drill", lambda: standby.drive(fail_over(MIRROR, is_drill=True), None, PATIENCE_MS)
-            )
+            self._operator.fail_over_to_newest(is_drill=True)
         self._operator.begin_writes(standby)
         create = partial(standby.admin, "create_topic", f"drill-{standby.commands}")
         self._operator.insist("creating a topic", create, ErrorCode.TOPIC_ALREADY_EXISTS)

@@ -22,7 +22,7 @@ from rafka.client.errors import BrokerError, ClientError, TimedOut, check
 from rafka.client.mirrors.failover import fail_over, promote
 from rafka.client.mirrors.procedure import offsets_of
 from rafka.client.mirrors.rewind import reverse, truncate
-from rafka.client.mirrors.status import alter_mirror
+from rafka.client.mirrors.status import MirrorTopicStatus, alter_mirror
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, LATEST, READ_COMMITTED, TopicPartition
 from rafka.client.script import Steps, call
@@ -209,10 +209,32 @@ class MirrorOperator:
         )
         cut = self._world.links.cut(paths)
         self.linger()
-        self._oracle.has_forked = True
-        self.insist("failover", lambda: self.standby.drive(fail_over(MIRROR), None, PATIENCE_MS))
+        self.fail_over_to_newest()
         self._world.links.heal(cut)
         self.turn_round()
+
+    def fail_over_to_newest(self, *, is_drill: bool = False) -> None:
+        """Fail the standby over, with --allow-loss once the brokers have asked for it."""
+        self._oracle.has_forked = True
+        allows_loss = False
+
+        def attempt() -> list[MirrorTopicStatus]:
+            nonlocal allows_loss
+            try:
+                procedure = fail_over(MIRROR, is_drill=is_drill, allows_loss=allows_loss)
+                return self.standby.drive(procedure, None, PATIENCE_MS)
+            except BrokerError as error:
+                allows_loss |= "--allow-loss" in str(error)
+                raise
+
+        cuts = {
+            TopicPartition(topic.name, partition.index): partition.cut_offset
+            for topic in self.insist("failover", attempt) or ()
+            for partition in topic.partitions
+        }
+        for partition in PLACES:
+            histories = self.history(self.writer, partition), self.history(self.standby, partition)
+            self._oracle.failed_over(*histories, cuts.get(partition, 0), allows_loss=allows_loss)
 
     def turn_round(self) -> None:
         """Swap the roles of writer and standby, and reverse the mirror."""

@@ -39,6 +39,7 @@ WORKLOAD: Final = Workload(
         "MR12": "ACLs and group settings follow the cluster that takes the writes, and no revoked ACL returns",
         "MR13": "Every job that the surviving cluster has gets its result or its dead letter there",
         "MR14": "A tiered topic serves exactly its committed records in each cluster, after every move and rewind",
+        "MR15": "Without --allow-loss, a failover loses no record that a rewind has dropped only to copy it again",
     },
     run=_mirror_run,
     is_in_all=False,

@@ -306,7 +306,7 @@ GAP_IN_CHAIN: Final = _define(
 )
 RECOPIED_IN_PART: Final = _define(
     "mirror-recopied-in-part",
-    "If a failover comes while a tiered log is copied again after a rewind, a committed transaction may be served "
+    "After a failover with --allow-loss, while a tiered log was copied again, a committed transaction may be served "
     "in part.",
     "MR14",
     is_temporary=True,

@@ -17,7 +17,7 @@ from typing import Any
 from rafka.client.mirrors import consistent, failover, group_moves, rewind
 from rafka.core.config.log import DRILL_HOLD, Hold
 from rafka.core.log.state import NEVER, LogState
-from rafka.core.metadata.mirrors import admin
+from rafka.core.metadata.mirrors import admin, updates
 from rafka.core.node.mirrors import group_rounds, handover
 from rafka.core.node.mirrors.copier import PartitionCopier
 from rafka.core.node.mirrors.deletion_rounds import DeletionRounds
@@ -352,3 +352,16 @@ def _keeps_deleted_groups(plant: Plant) -> None:
 )
 def _divides_an_object(plant: Plant) -> None:
     plant.replace_result(rewinds, "extent_boundary", lambda _boundary, _extents, _list_start, offset: offset)
+
+
+@bug(
+    "MR21",
+    "here",
+    "a partition fails over before it has copied again what a rewind has dropped",
+    "MR15",
+    mirror_tiered=True,
+    mirror_step=FAILOVER,
+)
+def _fails_over_during_a_recopy(plant: Plant) -> None:
+    for module in (admin, updates):
+        plant.replace_result(module, "recopy_records", lambda *_: [])

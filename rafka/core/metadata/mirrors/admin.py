@@ -77,11 +77,18 @@ from rafka.core.metadata.mirrors.model import (
     MirrorFact,
     fact,
     fact_record,
+    recopy_refusal,
     topic_marks,
     topics_of,
 )
 from rafka.core.metadata.mirrors.points import without_point
-from rafka.core.metadata.mirrors.records import EPOCH_MAX, rewind_records, with_epoch, without_facts
+from rafka.core.metadata.mirrors.records import (
+    EPOCH_MAX,
+    recopy_records,
+    rewind_records,
+    with_epoch,
+    without_facts,
+)
 from rafka.core.metadata.producer_ids import leap_records
 from rafka.core.metadata.topics.histories import (
     earlier_ids,
@@ -347,10 +354,20 @@ def _fail_over(topic: TopicImage, image: Image, request: AlterMirrorRequest) -> 
     """Return the records that begin a topic's failover. Its leaders do the rest (`node/mirrors/handover.py`)."""
     if any(fact(image, topic.name, partition.index, MirrorFact.REWIND) for partition in topic.partitions):
         raise _Refused(f"The replicas of {topic.name} are still being truncated.")
+    # A promotion has all that the source has, even if that is less than it had at the rewind.
+    may_end_early = request.allows_loss or (request.is_promotion and not request.is_to_point)
+    records: list[Message] = []
+    for partition in topic.partitions:
+        if recopy := fact(image, topic.name, partition.index, MirrorFact.RECOPY):
+            if not may_end_early:
+                why = recopy_refusal(f"{topic.name}-{partition.index}", recopy[0])
+                raise _Refused(why, ErrorCode.POLICY_VIOLATION)
+            records.append(fact_record(topic.name, partition.index, MirrorFact.RECOPY))
     epoch = max(partition.leader_epoch for partition in topic.partitions) + FAILOVER_EPOCHS
     marks = {MIRROR_STATE: STOPPING} | ({MIRROR_DRILL: "true"} if request.is_drill else {})
     is_consistent = request.is_to_point and is_available(MIRROR_RECOVERY, image)
     return [
+        *records,
         *config_changes(TOPIC, topic.name, {}, marks),
         fact_record(topic.name, 0, MirrorFact.EPOCH, [epoch]),
         *([fact_record(topic.name, 0, MirrorFact.CONSISTENT, [1])] if is_consistent else []),
@@ -371,7 +388,8 @@ def _rewind(
     topic, overrides = image.topic(wanted.name), image.own_config(wanted.name)
     if topic is None:
         raise _Refused(f"There is no topic {wanted.name}.", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-    if len(wanted.offsets) != len(topic.partitions):
+    shared_ends = wanted.shared_ends or wanted.offsets
+    if not len(wanted.offsets) == len(shared_ends) == len(topic.partitions):
         raise _Refused(f"{topic.name} has {len(topic.partitions)} partitions, and each needs an offset.")
     if wanted.source_epoch > EPOCH_MAX:
         raise _Refused(f"The source of {topic.name} has an impossible leader epoch.")
@@ -384,10 +402,11 @@ def _rewind(
             records += discard_records(image, topic)
     elif (overrides[MIRROR_NAME], overrides[MIRROR_STATE]) != (mirror, MIRRORING):
         raise _Refused(f"{topic.name} is {overrides[MIRROR_STATE]} in the mirror {overrides[MIRROR_NAME]}.")
-    for partition, offset in zip(topic.partitions, wanted.offsets, strict=True):
+    for partition, offset, shared_end in zip(topic.partitions, wanted.offsets, shared_ends, strict=True):
         if offset < 0:
             continue
         records += without_facts(image, topic.name, partition.index, *_outdated_facts(request))
+        records += recopy_records(image, topic.name, partition.index, offset, shared_end)
         epoch = max(partition.leader_epoch, wanted.source_epoch) + 1
         records += rewind_records(topic, partition, offset, epoch)
     return records
@@ -398,7 +417,7 @@ def _outdated_facts(request: AlterMirrorRequest) -> list[MirrorFact]:
     if request.is_to_point:
         return []
     # A rejoined topic follows the source from which its legal hold came.
-    kept = (MirrorFact.POINT, MirrorFact.HELD) if request.is_rejoin else (MirrorFact.POINT,)
+    kept = (MirrorFact.POINT, MirrorFact.RECOPY, *([MirrorFact.HELD] if request.is_rejoin else []))
     return [kind for kind in MirrorFact if kind not in kept]
 
 

@@ -101,6 +101,8 @@ class MirrorFact(StrEnum):
     """The offset at which copied records end; then the producer and first offset of each aborted transaction."""
     REWIND = "rewind"
     """The offset to which the replicas are being truncated."""
+    RECOPY = "recopy"
+    """The end of the records that a rewind has dropped although the source has them, until they are copied again."""
     DIVERGED = "diverged"
     """The start and end of the records that the source no longer has, or has replaced. Copying has stopped."""
     SKIPPED = "skipped"
@@ -310,6 +312,15 @@ def is_halted(image: Image, topic: str, index: int) -> bool:
     """Return whether a partition's log holds records of another history than the source's."""
     return bool(
         fact(image, topic, index, MirrorFact.DIVERGED) or fact(image, topic, index, MirrorFact.REWIND)
+    )
+
+
+def recopy_refusal(partition: str, end: int) -> str:
+    """Return why a partition with the fact RECOPY cannot fail over."""
+    return (
+        f"{partition} is still copying the records below offset {end} again, which the last rejoin, reverse or "
+        "truncation had to drop. A failover now would lose them, and could split a committed transaction. Let the "
+        "mirror catch up, or if the source is gone for good, add --allow-loss."
     )
 
 

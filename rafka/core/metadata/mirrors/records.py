@@ -8,6 +8,7 @@ from typing import Final
 
 from rafka.core.config.setting import INT32_MAX
 from rafka.core.message import Message
+from rafka.core.metadata.capabilities import RECOPIES, is_available
 from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.metadata.mirrors.model import MirrorFact, fact, fact_record
 from rafka.core.metadata.partition_image import RECOVERING, PartitionImage
@@ -41,3 +42,14 @@ def rewind_records(topic: TopicImage, partition: PartitionImage, offset: int, ep
         ),
         with_epoch(topic, partition, epoch),
     ]
+
+
+def recopy_records(image: Image, topic: str, index: int, offset: int, shared_end: int) -> list[Message]:
+    """Return the record that keeps a partition from failing over until it has reached `shared_end` again.
+
+    It is needed if a rewind to `offset` drops records that the source has, or an earlier one has dropped some.
+    """
+    is_needed = offset < shared_end or bool(fact(image, topic, index, MirrorFact.RECOPY))
+    if not is_needed or not is_available(RECOPIES, image):
+        return []
+    return [fact_record(topic, index, MirrorFact.RECOPY, [shared_end])]

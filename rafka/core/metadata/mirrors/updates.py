@@ -9,7 +9,8 @@ A mirror copies topics from another cluster, its source. A request reports one o
 
 A failover makes a topic writable once each leader has reported its CUT fact, the offset at which the copied records
 end. A rewind truncates a topic, and lasts until the leader reports its REWIND fact back. If the leader reports a lower
-offset, the rewind begins again with that. The fact HELD says that a topic's legal hold was copied from the source.
+offset, the rewind begins again with that. The fact RECOPY, too, lasts until the leader reports it back. The fact HELD
+says that a topic's legal hold was copied from the source.
 
 What was read at the source is accepted only if the mirror's revision has not changed since. A fact that ends a step
 of a failover or a rewind is accepted only from the current leader epoch. A stale report is dropped without an error,
@@ -68,7 +69,7 @@ from rafka.core.metadata.mirrors.model import (
     topic_marks,
 )
 from rafka.core.metadata.mirrors.points import point_records
-from rafka.core.metadata.mirrors.records import EPOCH_MAX, rewind_records, with_epoch
+from rafka.core.metadata.mirrors.records import EPOCH_MAX, recopy_records, rewind_records, with_epoch
 from rafka.core.metadata.mirrors.tiering import added_tiering, with_local_retention
 from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.metadata.topics.creation import (
@@ -391,10 +392,19 @@ def _finding(topic: TopicImage, reported: ReportedMirrorFact, image: Image) -> l
         if not _is_from_leader(topic, reported) or not (0,) <= numbers <= rewind:
             return []
         if numbers < rewind:
-            return rewind_records(topic, topic.partitions[index], numbers[0], reported.leader_epoch + 1)
+            shared_end = max(rewind + fact(image, topic.name, index, MirrorFact.RECOPY))
+            return [
+                *recopy_records(image, topic.name, index, numbers[0], shared_end),
+                *rewind_records(topic, topic.partitions[index], numbers[0], reported.leader_epoch + 1),
+            ]
         # The new epoch keeps new records from a follower that still knows of the rewind, and would cut them off.
         raised = with_epoch(topic, topic.partitions[index], reported.leader_epoch + 1)
         return [fact_record(topic.name, index, MirrorFact.REWIND), raised]
+    if reported.kind == MirrorFact.RECOPY:
+        is_done = _is_from_leader(topic, reported) and numbers == fact(
+            image, topic.name, index, MirrorFact.RECOPY
+        )
+        return [fact_record(topic.name, index, MirrorFact.RECOPY)] if is_done else []
     # A notice only informs the operator, while DIVERGED stops the copying. Both name a start and an end offset.
     is_notice = reported.kind in NOTICES
     is_valid = is_notice or (reported.kind == MirrorFact.DIVERGED and _is_from_leader(topic, reported))

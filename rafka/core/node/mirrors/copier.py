@@ -28,7 +28,7 @@ from typing import Final
 from rafka.core.api.fetch_response import PartitionData
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.segment import RELATIVE_OFFSET_MAX
-from rafka.core.metadata.mirrors.model import follows_source_hold, is_repartition_topic
+from rafka.core.metadata.mirrors.model import MirrorFact, follows_source_hold, is_repartition_topic
 from rafka.core.metadata.mirrors.points import awaits_points, point_range
 from rafka.core.node.context import NodeContext
 from rafka.core.node.free_space import NEARLY_FULL
@@ -106,6 +106,8 @@ class PartitionCopier:
     """The monotonic time in nanoseconds before which the partition is not fetched."""
     appended_ns: int = 0
     """The monotonic time of the last append."""
+    recopy_end: int | None = None
+    """The offset of the fact RECOPY, until this copier has reported that it is reached."""
     _is_trimming: bool = False
     """Whether a deletion of the records before the source's start offset is in progress."""
     _trim_at: int = 0
@@ -310,6 +312,7 @@ class PartitionCopier:
             bool(self._unread)
             or self._skip_to > log.log_end_offset
             or self._wanted_start > log.earliest_offset
+            or self.recopy_end is not None
         )
 
     def step(self, batches_left: int, now: Now) -> int:
@@ -323,6 +326,9 @@ class PartitionCopier:
             return batches_left
         if log.awaits_remote:
             return batches_left
+        if self.recopy_end is not None and partition.high_watermark >= self.recopy_end:
+            self.facts.reporter.report(partition, MirrorFact.RECOPY, [self.recopy_end])
+            self.recopy_end = None
         self._trim(now)
         if self._end != log.log_end_offset:
             self._unread, self._skip_to = _NOTHING, 0

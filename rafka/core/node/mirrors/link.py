@@ -258,7 +258,7 @@ class MirrorLink:
             self._handovers[partition] = handover
         elif not fact(image, name, index, MirrorFact.DIVERGED):
             rewound_to = self._rewinds.get((topic.topic_id, index))
-            self.copiers[partition] = copier or PartitionCopier(
+            self.copiers[partition] = copier = copier or PartitionCopier(
                 self.node,
                 partition,
                 SourcePartition(source_id(image, name)),
@@ -269,8 +269,9 @@ class MirrorLink:
                 is_new=(topic.topic_id, index) not in self._begun,
             )
             if partition.log.config.tiering is not None:
-                self._hold_uploads(self.copiers[partition])
-            if copier is not None and copier.has_work:  # a new point may let it trim the log
+                self._hold_uploads(copier)
+            copier.recopy_end = next(iter(fact(image, name, index, MirrorFact.RECOPY)), None)
+            if copier.has_work:  # a new point may let it trim the log
                 self._wake(copier)
 
     # ---- the source's metadata -----------------------------------------------------------------------

@@ -28,6 +28,10 @@ class MirroredPolicy(PartitionPolicy):
         """Return the offset to which the operator is rewinding the mirror, if any."""
         return next(iter(fact(self._context.image, topic, index, MirrorFact.REWIND)), None)
 
+    def is_recopying(self, topic: str, index: int, /) -> bool:
+        """Return whether a rewind has dropped records that the mirror has yet to copy again."""
+        return bool(fact(self._context.image, topic, index, MirrorFact.RECOPY))
+
     def epoch_at_end(self, log: Log, _leader_epoch: int, end_offset: int, /) -> int:
         """Return the epoch of the last record, because the next records have lower epochs than the local leader."""
         return log.epochs.at(end_offset - 1)

@@ -119,6 +119,8 @@ class Archiver:
     """The offset below which a mirror's copy may be uploaded. A failover may still remove the later records."""
     rewind_boundary: int | None = None
     """See `RemoteLog`. Once it is set, the archiver rests until the lower rewind begins a new leader epoch."""
+    _is_rewind_checked: bool = False
+    """Whether the objects are known to allow the offset of the rewind in progress."""
     _uploaded: Extent | None = None
     """An uploaded extent that has yet to be appended to the list."""
     _has_strays: bool = False
@@ -421,9 +423,13 @@ class Archiver:
         Otherwise begin to make them agree: move an empty log to the list's end, or cut the extents that the log
         lacks.
         """
-        log = self.partition.log
-        rewind = self.partition.policy.rewind_offset(self.partition.topic, self.partition.index)
-        if rewind is not None and rewind < head.end_offset:
+        partition, log = self.partition, self.partition.log
+        rewind = partition.policy.rewind_offset(partition.topic, partition.index)
+        # A rewind above the list may still drop the marker of a transaction that an object counts as aborted.
+        may_drop_marker = not self._is_rewind_checked and partition.policy.is_recopying(
+            partition.topic, partition.index
+        )
+        if rewind is not None and (rewind < head.end_offset or may_drop_marker):
             self._rewind(rewind, head, now)
             return False
         if head.end_offset and not log.log_end_offset:
@@ -464,7 +470,9 @@ class Archiver:
             self.rewind_boundary = boundary
             self.partition.log.attach_remote(self, self._list_head.start_offset)
         else:
-            self._ask(ExtentOperation.CUT, self._was_cut, rewind)
+            self._is_rewind_checked = True
+            if rewind < self._list_head.end_offset:
+                self._ask(ExtentOperation.CUT, self._was_cut, rewind)
         self.advance(now)
 
     def _common_end(self, head: UpdateExtentsResponse) -> int:

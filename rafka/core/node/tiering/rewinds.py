@@ -3,8 +3,8 @@
 An extent is a range of offsets in one object, and cannot be divided. The rewind therefore goes back to where an extent
 begins, and the mirror copies the records from there again.
 
-The local log forgets the transactions that are open at that boundary. A failover before their markers are copied again
-would not abort them, so the boundary must not lie inside an aborted transaction.
+The local log forgets the transactions that are open at that boundary. A failover with --allow-loss would not abort
+them, so the boundary must not lie inside an aborted transaction that an object has.
 """
 
 from rafka.core.errors import ErrorCode
@@ -16,10 +16,11 @@ from rafka.core.store.extents import Extents
 def rewind_boundary(reader: RemoteReader, list_start: int, offset: int) -> Script[int | None]:
     """Return the highest offset, up to this one, at which the list can be cut; None if the store cannot be read."""
     while True:
-        offset = extent_boundary(reader.extents, list_start, offset)
-        kept = reader.extents.after(offset - 1)
-        if kept is None or offset <= list_start:
+        extents = reader.extents
+        offset = extent_boundary(extents, list_start, offset)
+        if not len(extents) or offset <= list_start:
             return offset
+        kept = extents.after(offset - 1) or extents.at(len(extents) - 1)
         loaded = yield from reader.cache.load_index(reader.partition.log, kept, lambda: True)
         if loaded == ErrorCode.KAFKA_STORAGE_ERROR:
             return None

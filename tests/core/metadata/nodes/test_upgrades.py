@@ -122,7 +122,11 @@ def test_what_would_close_the_way_back_waits_for_finalize():
         "Node 7 runs a version that ignores new formats: upgrade it to Rafka 0.6.0, or unregister it."
     )
     cluster = upgraded()
-    assert described(cluster).withheld == ["tiered copies in mirrors", "new formats"]
+    assert described(cluster).withheld == [
+        "tiered copies in mirrors",
+        "checks of a failover after a rewind",
+        "new formats",
+    ]
     assert finalize(cluster, validate_only=True) is None
     assert alter(cluster, retention_ms="7") == (
         "The cluster can still go back to Rafka 0.5.0, which lacks new formats: run `rafka upgrade finalize` first."
