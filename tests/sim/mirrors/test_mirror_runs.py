@@ -124,6 +124,7 @@ def test_a_compacted_mirror_may_lack_only_a_value_whose_successor_was_lost(lost_
     west.add(copied, copied)
     log = SimpleNamespace(
         head=SimpleNamespace(buffer=None),
+        config=SimpleNamespace(tiering=None),
         log_start_offset=0,
         segments=[SimpleNamespace(base_offset=0, file="0.log")],
     )
