@@ -9,8 +9,9 @@ batch is accepted without room, so a fast producer cannot pass the threshold bet
 measured again when half of the room is used, and by the first append after INTERVAL_NS. An idle broker measures only
 while little room is left.
 
-Well before the room runs out, the local copies of tiered records give way (`tiering/eviction.py`).
-`core/reserve.py` covers the case in which the volume fills up nevertheless.
+Well before the room runs out, the local copies of tiered records give way (`tiering/eviction.py`). A producer that
+outruns this waits for room instead of being refused. `core/reserve.py` covers the case in which the volume fills up
+nevertheless.
 
 The *journal* is a write-ahead log that all partitions share. A log *writes behind* if it acknowledges batches from
 the journal, and writes them to its own segment later. A *handover* makes another replica the leader.
@@ -42,6 +43,8 @@ NEARLY_FULL: Final = (
 INTERVAL_NS: Final = SECOND
 MAKING_ROOM_NS: Final = SECOND // 10
 """The time between two measurements while space is being freed."""
+WAIT_NS: Final = 5 * SECOND
+"""How long producers wait for room without getting any, before they are refused."""
 WATCHED_BYTES: Final = 16 << 20
 """With less room than this, an idle broker measures too, so that no batch is refused after space was freed."""
 REMEMBERED_NS: Final = 10 * SECOND
@@ -75,6 +78,10 @@ class FreeSpaceGuard:
     """The journal whose logs may write behind while there is plenty of space; None if they never may."""
     make_room: Callable[[int, int, Now], bool] | None = None
     """Is given the room and the wanted room in bytes if that is more, and returns whether it is freeing space."""
+    wake_producers: Callable[[], None] | None = None
+    """Continues the requests that `must_wait` has held back."""
+    expects_room: bool = False
+    """Whether space is being freed, or the measurement in flight may begin that."""
     setting: int = AUTOMATIC
     """The value of log.min.free.bytes."""
     is_low: bool = False
@@ -92,6 +99,10 @@ class FreeSpaceGuard:
     """The room that the last refused batch needs."""
     _refused_until: int = 0
     """The time at which that batch is forgotten."""
+    _awaited_bytes: int = 0
+    """The room that the smallest waiting request needs; 0 if none waits."""
+    _waits_until: int = UNLIMITED
+    """The time at which producers stop waiting, unless a measurement finds room before."""
     _next_warning_at: int = 0
     _has_warned: bool = False
     _handovers: dict[TopicIdPartition, tuple[int, MonoNs]] = field(factory=dict)
@@ -116,6 +127,13 @@ class FreeSpaceGuard:
         # Without room, the alarm of `_on_measured` measures often enough.
         if now.mono >= self._stale_at or (self._room_bytes < self._measure_below and not self.is_low):
             self._measure(now)
+
+    def must_wait(self, space_bytes: int) -> bool:
+        """Return whether a request lacks room that is about to be made. If so, `wake_producers` will be called."""
+        if not self.expects_room or space_bytes <= self._room_bytes:
+            return False
+        self._awaited_bytes = min(self._awaited_bytes or space_bytes, space_bytes)
+        return True
 
     def refused(self, partition: Partition, size_bytes: int, now: Now) -> None:
         """Note a batch that has found no room, and let another replica lead its partition if that may help."""
@@ -143,6 +161,7 @@ class FreeSpaceGuard:
         if self._is_measuring:
             return
         self._is_measuring = True
+        self.expects_room |= self.make_room is not None and self._room_bytes < self._measure_below
         self._unmeasured_bytes = sum(
             _unwritten_bytes(log) for log in self.logs if log.head.queue or log.head.in_flight
         )
@@ -168,7 +187,18 @@ class FreeSpaceGuard:
         else:
             self._handovers.clear()
         is_short = self._room_bytes < wanted_bytes
-        if is_short and self.make_room is not None and self.make_room(self._room_bytes, wanted_bytes, now):
+        is_freeing = (
+            is_short and self.make_room is not None and self.make_room(self._room_bytes, wanted_bytes, now)
+        )
+        if self._room_bytes >= (self._awaited_bytes or needed_bytes):
+            self._waits_until = UNLIMITED
+        else:
+            self._waits_until = min(self._waits_until, now.mono + WAIT_NS)
+        self.expects_room = is_freeing and now.mono < self._waits_until
+        if self._awaited_bytes and self.wake_producers is not None:
+            self._awaited_bytes = 0
+            self.wake_producers()
+        if is_freeing:
             self.out.alarms.set(self._measure, MonoNs(now.mono + MAKING_ROOM_NS))
         elif self.is_low or self._room_bytes < WATCHED_BYTES:
             self.out.alarms.set(self._measure, MonoNs(self._stale_at))
@@ -181,7 +211,8 @@ class FreeSpaceGuard:
             log.journal.is_disk_full = True
 
     def _report(self, free_bytes: int, now: Now) -> None:
-        if self.is_low and not self._has_warned and now.mono >= self._next_warning_at:
+        is_refusing = self.is_low and (not self.expects_room or now.mono < self._refused_until)
+        if is_refusing and not self._has_warned and now.mono >= self._next_warning_at:
             self._has_warned, self._next_warning_at = True, now.mono + WARNING_INTERVAL_NS
             self.out.note("warning", "producers refused", free_bytes=max(free_bytes, 0), reason=NEARLY_FULL)
         elif self._has_warned and not self.is_low:

@@ -1,8 +1,8 @@
 """Queues the Produce requests that take more than one turn of the event loop.
 
 A connection's validation pauses after LARGE_STEP_NS. A request that needs more continues in later turns, and so
-does one that must wait until `wake` is called, for example because schema ids are being read. The connection's
-further Produce requests queue behind it, which keeps their order. Other connections are served meanwhile.
+does one that must wait until `wake` is called, because schema ids are being read or disk space is being freed. The
+connection's further Produce requests queue behind it, which keeps their order. Other connections are served meanwhile.
 
 A request has one *part* for each partition. One with many parts is served in *portions*, one for each turn. A portion
 has `room` for a certain weight: a part weighs 1, or HEAVY if its log has no files yet. Its `steps` are the unfinished
@@ -18,12 +18,15 @@ from collections.abc import Iterator
 from itertools import islice
 
 from rafka.core.machine import Alarm, Alarms
+from rafka.core.node.broker_client import LOCAL_CONN
 from rafka.core.node.datapath.delayed_produce import DelayedProduce, PartitionAppend, Portion
 from rafka.core.node.datapath.validator import HEAVY, Validator
+from rafka.core.node.free_space import WAIT_NS, space_for
 from rafka.core.record.batch import CODEC_MASK
 from rafka.core.record.stream import WAIT
 from rafka.core.scheduler import Account, Scheduler
 from rafka.core.shape import field, mutable
+from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now
 from rafka.core.work_costs import APPENDED_BATCH_NS, APPENDED_BYTES_A_NS, LARGE_STEP_NS
 from rafka.speedups import hot
@@ -62,7 +65,7 @@ class Backlog:
     queues: dict[ConnId, _Queue] = field(factory=dict)
     """The first ACTIVE_MAX queues that are not waiting are worked on."""
     waiting: dict[ConnId, None] = field(factory=dict)
-    """The queues whose validation has yielded WAIT. They hold no decompressed data."""
+    """The queues whose validation has yielded WAIT, or that wait for disk space. They hold no decompressed data."""
     spent: dict[ConnId, int] = field(factory=dict)
     """The estimated CPU time in ns that each connection has used in this turn."""
 
@@ -165,10 +168,27 @@ class Backlog:
             if cost_ns and spent_ns > LARGE_STEP_NS:
                 self.spent[produce.conn] = spent_ns
                 return False
+        if self.validator.partitions.space.expects_room and self._awaits_room(portion):
+            self.waiting[produce.conn] = None
+            self.spent[produce.conn] = spent_ns
+            return False
         produce.served = position
         # The request's next portion needs a turn of its own.
         self.spent[produce.conn] = spent_ns if position == len(produce.parts) else LARGE_STEP_NS + 1
         return True
+
+    def _awaits_room(self, portion: Portion) -> bool:
+        """Return whether a validated portion waits for the disk space that is being freed, instead of being refused."""
+        produce = portion.produce
+        # The broker's own writers share one connection, on which a waiting write would hold up all others.
+        if produce.conn == LOCAL_CONN or produce.head.timeout_ms * MS <= WAIT_NS or portion.grown_bytes:
+            return False
+        space_bytes = sum(
+            space_for(part.partition.log, len(part.batch[0]))
+            for part in portion.parts
+            if part.partition is not None and part.batch is not None and part.rejection is None
+        )
+        return space_bytes > 0 and self.validator.partitions.space.must_wait(space_bytes)
 
     def wake(self) -> None:
         """Continue the waiting validations, after those in progress."""

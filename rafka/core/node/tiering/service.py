@@ -99,6 +99,7 @@ class TieringService:
         self._check_store(now)
         if self._has_store:
             self._node.partitions.space.make_room = self._eviction.make_room
+            self._node.partitions.space.wake_producers = self._node.produces.backlog.wake
             self._check(now)
         else:
             self._node.out.note("error", "tiered topics unavailable", reason=f"{STORE_URL} is not set")

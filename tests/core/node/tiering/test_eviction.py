@@ -3,6 +3,7 @@
 import pytest
 
 from rafka.core.errors import ErrorCode
+from rafka.core.node.tiering.eviction import Eviction
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.store.failures import StoreFailure
 from tests.core.node.datapath.fetching import rows, values
@@ -65,6 +66,35 @@ def test_records_that_the_store_lacks_stay_and_give_way_once_it_is_back():
     world.store.failing = None
     world.wait(30_000)
     assert (write(world, 80), read(world, 0)) == (0, [*accepted, payload(80)])
+
+
+def send_at_once(world, count):
+    """Send batches on one connection without waiting for their answers, and return the connection."""
+    client = world.connect()
+    for number in range(count):
+        batch = build_batch([Record(None, payload(number))], timestamp=WALL_MS)
+        client.send(producing(world.id, batch, timeout_ms=30_000))
+    return client
+
+
+@pytest.mark.parametrize("kind", [Diskless, Tiered])
+def test_a_producer_that_outruns_the_uploads_waits_for_them(kind):
+    world = on_small_disk(kind)
+    client = send_at_once(world, WRITES)
+    world.wait(20_000)
+    assert [only(answer).error_code for answer in client.answers().values()] == [0] * WRITES
+    assert read(world, 0) == [payload(number) for number in range(WRITES)]
+    assert not world.lines("producers refused")
+
+
+def test_a_producer_is_refused_before_its_timeout_if_the_uploads_make_no_room(monkeypatch):
+    monkeypatch.setattr(Eviction, "make_room", lambda *_: True)
+    world = on_small_disk(Tiered)
+    client = send_at_once(world, WRITES)
+    world.wait(20_000)
+    codes = [only(answer).error_code for answer in client.answers().values()]
+    assert (len(codes), codes[0], codes[-1]) == (WRITES, 0, ErrorCode.KAFKA_STORAGE_ERROR)
+    assert world.lines("producers refused")
 
 
 def test_an_ordinary_topic_gets_the_space_of_an_idle_cache():
