@@ -242,12 +242,16 @@ def _of_replica(node: int, count: int, views: Mapping[int, PartitionErasure]) ->
 
 def _of_store(state: PartitionErasure, count: int, views: Mapping[int, PartitionErasure]) -> str:
     """Return why a partition's objects in the store may still hold erased records, or "" if they are done."""
-    if any(view.store_count >= count for view in views.values()):
-        return ""
     leader_view = views.get(state.leader_id)
     if leader_view is None:
-        return "the partition has no leader that answers"
-    return leader_view.store_problem or "its objects are being rewritten"
+        is_done = any(view.store_count >= count for view in views.values())
+        return "" if is_done else "the partition has no leader that answers"
+    # Another broker may know sooner, but `found_in` needs the leader's word.
+    return (
+        ""
+        if leader_view.store_count >= count
+        else leader_view.store_problem or "its objects are being rewritten"
+    )
 
 
 def _of_broker(answer: DescribeErasuresResponse) -> Iterator[str]:
