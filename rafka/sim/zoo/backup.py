@@ -36,7 +36,7 @@ from rafka.sim.zoo.registry import Plant, family
 BUGS, bug = family("backup", "backup")
 
 
-@bug("BU01", "here", "logs are cut while transactions commit", "BK1", "BK2", nodes=3)
+@bug("BU01", "here", "logs are cut while transactions commit", "BK1", "BK2", "BK9", nodes=3)
 def _cuts_freely(plant: Plant) -> None:
     plant.replace_result(cutter.Cutter, "_is_committing", lambda *_: False)
     plant.replace_result(cutter.Cutter, "_count", lambda *_: 0)
