@@ -51,7 +51,7 @@ WITH_TARGETS = {"quotas.py"}
 """These end with the exit code 1 if a figure misses its target, which a tiny load may well do."""
 LEFT_OUT = {
     "client/loop_jobs.py": "client/loops.py starts it",
-    "connect/postgres.py": "it needs PostgreSQL",
+    "connect": "it needs PostgreSQL, MySQL and an S3 server",
     "cycles.py": "it needs Valgrind",
     "instructions.py": "it needs Valgrind",
     "load/librdkafka_load.py": "the load generator in Go starts it",
