@@ -5,7 +5,6 @@ Users' connectors see a list of records. Rafka's own work on runs, and the list 
 
 from collections.abc import Callable, Mapping
 from functools import cached_property
-from operator import itemgetter
 from typing import Any
 
 import attrs
@@ -49,8 +48,8 @@ class SourceBatch:
     new_columns: dict[str, list[str]] = attrs.field(factory=dict, kw_only=True)
     """The present columns of those swept tables that lose all their rows because their key has changed."""
     rejected: list[tuple[ConnectRecord, str]] = attrs.field(factory=list)
-    _added: dict[RecordKind, list[tuple[Any, Any, int]]] = attrs.field(factory=dict, init=False, repr=False)
-    """The key, value and number of the records from `add`. They come after `_records`."""
+    _added: dict[RecordKind, list[Any]] = attrs.field(factory=dict, init=False, repr=False)
+    """The key, value, number and place of each record from `add`, in one flat list. They come after `_records`."""
     _added_count: int = attrs.field(default=0, init=False, repr=False)
 
     @property
@@ -67,32 +66,33 @@ class SourceBatch:
     def record_count(self) -> int:
         return len(self._records) + self._added_count
 
-    def add(self, kind: RecordKind, key: Any, value: Any) -> None:
+    def add(self, kind: RecordKind, key: Any, value: Any, place: str = "") -> None:
         """Append a record without making an object of it."""
         number = len(self._records) + self._added_count
         self._added_count += 1
         try:
-            self._added[kind].append((key, value, number))
+            self._added[kind] += key, value, number, place
         except KeyError:
-            self._added[kind] = [(key, value, number)]
+            self._added[kind] = [key, value, number, place]
 
     def runs(self) -> BatchRuns:
         """Return all records as runs, numbered from 0."""
         runs = runs_of(self._records)
-        for kind, entries in self._added.items():
-            keys, values, numbers = (list(map(itemgetter(index), entries)) for index in range(3))
-            nothing: list[Any] = [None] * len(entries)
+        for kind, fields in self._added.items():
+            keys, values, numbers, places = (fields[index::4] for index in range(4))
+            nothing: list[Any] = [None] * len(numbers)
             runs += ConnectRun(
                 numbers=numbers,
                 keys=keys,
                 values=values,
-                headers=[kind.headers] * len(entries),
+                headers=[kind.headers] * len(numbers),
                 timestamps=nothing,
                 origins=nothing,
                 topic=kind.topic,
                 key_schema=kind.key_schema,
                 value_schema=kind.value_schema,
                 is_new=kind.is_new,
+                places=places,
             ).by_class()
         return BatchRuns(runs)
 

@@ -120,6 +120,17 @@ class EncodedRecord(NamedTuple):
     partition: int | None = None
 
 
+class EncodedColumns(NamedTuple):
+    """One or more encoded records for the same topic and partition, in their order."""
+
+    topic: str
+    keys: Sequence[bytes | None]
+    values: Sequence[bytes | None]
+    headers: Sequence[RecordHeaders]
+    timestamps: Sequence[int | None]
+    partition: int | None = None
+
+
 def to_json(content: object) -> str:
     """Return JSON, with times in ISO 8601, decimals as text and bytes in base64. Raises RejectedRecord."""
     try:

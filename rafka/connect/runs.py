@@ -8,14 +8,22 @@ place in the batch's order. An unusual record is a run of one.
 from collections import defaultdict
 from collections.abc import Callable, Container, Hashable, Iterable, Sequence
 from functools import cached_property
-from itertools import chain
+from itertools import chain, groupby, repeat
 from operator import attrgetter
 from typing import Any, Protocol, Self, TypeAlias, TypeVar
 
 import attrs
 
 from rafka.connect.errors import RejectedRecord
-from rafka.connect.records import ConnectRecord, RecordHeaders, RecordOrigin, fields_of, new_record
+from rafka.connect.records import (
+    ConnectRecord,
+    EncodedColumns,
+    EncodedRecord,
+    RecordHeaders,
+    RecordOrigin,
+    fields_of,
+    new_record,
+)
 from rafka.formats.datatypes import DataType
 
 Rejections: TypeAlias = dict[int, RejectedRecord]
@@ -55,6 +63,7 @@ class ConnectRun:
     key_schema: DataType | None = None
     value_schema: DataType | None = None
     is_new: bool = False
+    places: list[str] | None = None
     made_of: list[ConnectRecord] | None = None
     """The records, if the run was made of them and is unchanged. They have the rare fields that a run lacks."""
 
@@ -84,6 +93,7 @@ class ConnectRun:
             key_schema=self.key_schema,
             value_schema=self.value_schema,
             is_new=self.is_new,
+            places=self.places and picked(self.places, indices),
             made_of=self.made_of and picked(self.made_of, indices),
         )
 
@@ -113,6 +123,7 @@ class ConnectRun:
             self.timestamps[index],
             self.partition,
             is_new=self.is_new,
+            place=self.places[index] if self.places else "",
         )
 
 
@@ -177,9 +188,9 @@ def split(run: Run, *columns: Iterable[Hashable]) -> list[Run]:
 
 def in_order(runs: Sequence[Divisible], columns: Sequence[Iterable[Item]]) -> list[Item]:
     """Merge a column of each run into one, in the order of the batch."""
+    if len(runs) == 1:
+        return list(columns[0])
     cells = list(chain.from_iterable(columns))
-    if len(runs) <= 1:
-        return cells
     numbers = list(chain.from_iterable(run.numbers for run in runs))
     return picked(cells, sorted(range(len(numbers)), key=numbers.__getitem__))
 
@@ -213,6 +224,21 @@ def convert_runs(
         parts = (run.select(range(start, min(count, start + size))) for start in range(0, count, size))
         results += convert_runs(convert, parts, rejected)
     return results
+
+
+def changed_singly(
+    change: Callable[[ConnectRecord], Iterable[ConnectRecord]], run: ConnectRun
+) -> list[ConnectRun]:
+    """Pass each record of a run to a function that makes at most one of it. The results keep their numbers."""
+    results = {
+        number: result
+        for number, record in zip(run.numbers, run.records(), strict=True)
+        for result in change(record)
+    }
+    numbers, parts = list(results), runs_of(list(results.values()))
+    for part in parts:
+        part.numbers = picked(numbers, part.numbers)
+    return parts
 
 
 def runs_of(records: Sequence[ConnectRecord]) -> list[ConnectRun]:
@@ -259,3 +285,33 @@ def raw_runs(polled: Sequence[RecordOrigin]) -> list[ConnectRun]:
     for run in runs:
         run.topic = run.origins[0].topic
     return runs
+
+
+def encoded_records(runs: Sequence[ConnectRun]) -> list[EncodedRecord]:
+    """Return the records of encoded runs, in their order."""
+    fields = [
+        zip(repeat(run.topic), run.keys, run.values, run.headers, run.timestamps, repeat(run.partition))
+        for run in runs
+    ]
+    # `tuple.__new__` saves the cost of the constructor.
+    return in_order(runs, [map(tuple.__new__, repeat(EncodedRecord), of_run) for of_run in fields])
+
+
+def encoded_columns(
+    records: Sequence[EncodedRecord], runs: Iterable[ConnectRun] = ()
+) -> list[EncodedColumns]:
+    """Return encoded runs and then further records as a producer takes them, in the order of each topic."""
+    parts = []
+    by_topic = attrgetter("topic")
+    for topic, group in groupby(sorted(runs, key=by_topic), by_topic):
+        of_topic = list(group)
+        if is_constant(column(of_topic, "partition")):
+            fields = ("keys", "values", "headers", "timestamps")
+            keys, values, headers, times = (in_order(of_topic, column(of_topic, field)) for field in fields)
+            parts.append(EncodedColumns(topic, keys, values, headers, times, of_topic[0].partition))
+        else:
+            parts += encoded_columns(encoded_records(of_topic))
+    for (topic, partition), alike in groupby(sorted(records, key=by_topic), attrgetter("topic", "partition")):
+        _, keys, values, headers, times, _ = map(list, zip(*alike, strict=True))
+        parts.append(EncodedColumns(topic, keys, values, headers, times, partition))
+    return parts

@@ -155,16 +155,19 @@ def element(document: Document, key_field: str | None) -> InputRecord:
     return InputRecord(line, Record(key, "".join(TOKEN.findall(text)).encode()))
 
 
-def usual_element(text: bytes, key_field: str | None) -> Record | None:
-    """Return quickly what `element` makes of one document in valid UTF-8. None leaves it to that, or to its error."""
+def usual_elements(
+    texts: list[bytes], key_field: str | None
+) -> tuple[list[bytes | None], list[bytes]] | None:
+    """Return quickly the keys and the values that `element` makes of documents in valid UTF-8.
+
+    None leaves at least one of them to `element`, or to its error.
+    """
     try:
-        value = msgspec.json.format(text, indent=-1)
+        values = [msgspec.json.format(text, indent=-1) for text in texts]
         if key_field is None:
-            return Record(None, value)
-        key = bytes(_members(value)[key_field])
-        if key.isdigit():
-            return Record(key, value)
-        return Record(msgspec.json.decode(key, type=str).encode(), value)
+            return [None] * len(values), values
+        keys = [bytes(_members(value)[key_field]) for value in values]
+        return [key if key.isdigit() else msgspec.json.decode(key, type=str).encode() for key in keys], values
     except (msgspec.MsgspecError, ValueError, KeyError, RecursionError):
         return None
 

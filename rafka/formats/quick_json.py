@@ -7,13 +7,14 @@ classes of our own. Those are replaced by their finished text first.
 from typing import Any
 
 from msgspec import Raw
-from msgspec.json import Encoder
+from msgspec.json import Decoder, Encoder
 
 from rafka.formats.datatypes import exact_number, plain_json
 from rafka.formats.strict_json import JsonText, json_line
 from rafka.speedups import hot
 
 ENCODE = Encoder().encode
+DECODE = Decoder().decode
 
 
 def _written(value: Any) -> Any:
@@ -41,6 +42,24 @@ def _is_plain(cell: Any) -> bool:
 
 
 @hot
+def _is_flat(cell: Any) -> bool:
+    """Whether a cell is plain, or an object or array of plain cells. It saves most calls of `_nested`."""
+    if type(cell) is dict:
+        fields: dict[Any, Any] = cell
+        for name, content in fields.items():  # noqa: SIM110 – hot code has no generators
+            if type(name) is not str or not _is_plain(content):
+                return False
+        return True
+    if type(cell) is list:
+        items: list[Any] = cell
+        for item in items:  # noqa: SIM110
+            if not _is_plain(item):
+                return False
+        return True
+    return _is_plain(cell)
+
+
+@hot
 def _prepared(value: Any) -> Any:
     """Return a value that msgspec spells rightly. A container is copied only if something in it is replaced."""
     result: Any = value
@@ -49,7 +68,7 @@ def _prepared(value: Any) -> Any:
         for name, cell in fields.items():
             if type(name) is not str:
                 return _written(value)
-            if not _is_plain(cell):
+            if not _is_flat(cell):
                 replacement = _nested(cell)
                 if replacement is not cell:
                     result = fields.copy() if result is value else result
@@ -75,8 +94,13 @@ def json_lines(values: list[Any]) -> list[bytes]:
 
 @hot
 def json_number(text: str) -> Any:
-    """Return `exact_number` of a JSON number with a fraction or an exponent. A short, plain one needs no printing."""
-    is_plain = len(text) < 16 and "e" not in text and "E" not in text and "0.0000" not in text
-    if is_plain and (not text.endswith("0") or text.endswith(".0")):
-        return float(text)
+    """Return `exact_number` of a JSON number with a fraction or an exponent.
+
+    msgspec parses and prints a float in a fraction of Python's time, and a short, plain one needs no printing.
+    """
+    if len(text) < 25 and "e" not in text and "E" not in text and "0.0000" not in text:
+        number = DECODE(text)
+        is_short = len(text) < 16 and (not text.endswith("0") or text.endswith(".0"))
+        if is_short or ENCODE(number) == text.encode():
+            return number
     return exact_number(text)

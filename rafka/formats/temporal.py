@@ -4,7 +4,8 @@ Times are counted in "ticks". A tick is 10^-`digits` seconds: `digits` is 3 for 
 """
 
 import re
-from datetime import date
+from contextlib import suppress
+from datetime import UTC, date, datetime, timedelta
 
 DAY_S = 86_400
 LIKELY_SECONDS = range(10**8, 10**10)
@@ -16,6 +17,8 @@ _DATE = r"([+-]?\d{4,12})-(\d\d)-(\d\d)"
 _TIME = r"(\d\d):([0-5]\d)(?::([0-5]\d)(?:\.(\d{1,12}))?)?(?:Z|([+-])(\d\d)(?::?(\d\d)(?::?(\d\d))?)?)?"
 _DATE_ALONE, _TIME_ALONE = re.compile(_DATE, re.ASCII), re.compile(_TIME, re.ASCII)
 _DATE_AND_TIME = re.compile(f"{_DATE}[T ]{_TIME}", re.ASCII)
+_USUAL_INSTANT = re.compile(r"\d{4}-\d\d-\d\dT[012]\d:[0-5]\d:[0-5]\d(?:\.\d{1,6})?Z", re.ASCII)
+_EPOCH_UTC, _MICROSECOND = datetime(1970, 1, 1, tzinfo=UTC), timedelta(microseconds=1)
 _DURATION = re.compile(
     r"P(?=.)(?:(-?\d+)Y)?(?:(-?\d+)M)?(?:(-?\d+)D)?(?:T(?=.)(?:(-?\d+)H)?(?:(-?\d+)M)?(?:(-?)(\d+)(?:\.(\d+))?S)?)?",
     re.ASCII,
@@ -67,6 +70,9 @@ def time_ticks(text: str, digits: int) -> int:
 
 def timestamp_ticks(text: str, digits: int) -> int:
     """Return ticks since 1970; without an offset the time counts as UTC. Raises ValueError, and never rounds."""
+    if digits >= 6 and _USUAL_INSTANT.fullmatch(text):
+        with suppress(ValueError):  # the general way has the year 0, and the errors
+            return int((datetime.fromisoformat(text) - _EPOCH_UTC) // _MICROSECOND * 10 ** (digits - 6))
     parts = _parts(_DATE_AND_TIME, text, "timestamp")
     return int(_days(*parts[:3]) * DAY_S * 10**digits + _ticks(parts[3:], digits))
 

@@ -6,6 +6,7 @@ leaves them to the caller's reader of single records, which alone defines what t
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import suppress
 from decimal import Decimal
 from functools import cache, lru_cache
 from itertools import chain, repeat
@@ -92,6 +93,9 @@ def read_all_fields(
         cells, declared = schemas.read_columns(schema_id, values, None)
         objects = list(map(dict, map(zip, repeat(cells), zip(*cells.values(), strict=True))))
         return FieldColumns(cells, declared, has_schema_id=True), objects
+    with suppress(msgspec.ValidationError, ValueError):  # a record has other fields than the first
+        if alike := _read_alike(values, is_wanted):
+            return FieldColumns(alike[0], header=header), alike[1]
     objects = list(map(_read_object, values))
     names = dict.fromkeys(chain.from_iterable(objects))
     if len(names) * len(objects) > 4 * sum(map(len, objects)):
@@ -100,6 +104,26 @@ def read_all_fields(
     if len(wanted) < len(names):
         objects = list(map(_row_type(*wanted), *wanted.values())) if wanted else [{}] * len(objects)
     return FieldColumns({name: wanted.get(name, []) for name in names}, header=header), objects
+
+
+def _read_alike(
+    values: list[bytes], is_wanted: Callable[[str], bool]
+) -> tuple[dict[str, list[Any]], list[Any]] | None:
+    """Decode objects that all have the same fields, without a dict for each. None if all fields are wanted."""
+    names = tuple(_read_object(values[0]))
+    if all(map(is_wanted, names)):
+        return None
+    decoder = _exact_decoder(*names)
+    structs = list(map(decoder.decode, values))
+    attributes = zip(names, decoder.type.__struct_fields__, strict=True)
+    wanted = {name: list(map(attrgetter(field), structs)) for name, field in attributes if is_wanted(name)}
+    objects = list(map(_row_type(*wanted), *wanted.values())) if wanted else [{}] * len(values)
+    return {name: wanted.get(name, []) for name in names}, objects
+
+
+@lru_cache(64)
+def _exact_decoder(*names: str) -> "msgspec.json.Decoder[Any]":
+    return msgspec.json.Decoder(object_type(names, len(names), forbid_unknown_fields=True))
 
 
 @lru_cache(64)

@@ -11,7 +11,7 @@ from rafka.connect.pipeline.topics import READERS, TopicDecoder, TopicSourceSett
 from rafka.connect.records import RecordOrigin, from_json_each, new_record, with_content
 from rafka.connect.runs import BatchRuns
 from rafka.formats.datatypes import exact_number
-from rafka.formats.documents import documents, element, usual_element
+from rafka.formats.documents import documents, element, usual_elements
 from rafka.formats.strict_json import json_reader
 
 VALID = [b'{"a":1.50,"a":[1e2,0.1]}', b" 0.12345678901234567890123\n", b"null", b'"NaN"', b'"\\ud800"', b"{}"]
@@ -110,8 +110,9 @@ def test_a_line_of_a_file_is_read_quickly_only_where_the_result_is_the_same(key)
         b"[" * 5000,
     ]
     lines += [b'{ "b" : [ 1 , 2 ] ,\t"a" : %b }' % line for line in lines]
-    quick = {line: record for line in lines if (record := usual_element(line, key))}
+    quick = {line: columns for line in lines if (columns := usual_elements([line], key))}
     assert len(quick) > 1
-    for line, record in quick.items():
+    for line, columns in quick.items():
         (document,) = documents([b"[%b]" % line])
-        assert record == element(document, key).record
+        record = element(document, key).record
+        assert columns == ([record.key], [record.value])

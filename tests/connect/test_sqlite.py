@@ -29,6 +29,13 @@ def test_a_number_that_sqlite_would_round_is_rejected(database, declared):
     assert rows(database, "t")[1] == (2, float(2**64))
 
 
+@pytest.mark.parametrize("declared", ["", "TEXT", "REAL", "BLOB", "BOOLEAN"])
+def test_a_null_is_stored_as_null_in_a_column_of_any_type(database, declared):
+    database.run(f"CREATE TABLE t (id INTEGER PRIMARY KEY, n {declared}, paid BOOLEAN)")
+    harness_of(database, "t").write([row(1, n=None, paid=True), row(2, n=None, paid=False)])
+    assert database.run("SELECT typeof(n), paid FROM t ORDER BY id") == [("null", 1), ("null", 0)]
+
+
 def test_new_rows_are_read_exactly_once(database):
     database.run('CREATE TABLE "my %s" (a, b)')
     database.run("""INSERT INTO "my %s" VALUES (1, x'00ff'), (2, 1e999), (3, NULL)""")

@@ -60,7 +60,10 @@ def test_what_json_cannot_hold_is_refused(cell):
         json_lines([{"a": cell}])
 
 
-@given(st.from_regex(r"-?(0|[1-9][0-9]{0,15})\.0{0,6}[0-9]{1,12}([eE]-?[0-9])?", fullmatch=True))
+@given(
+    st.from_regex(r"-?(0|[1-9][0-9]{0,18})\.0{0,6}[0-9]{1,18}([eE]-?[0-9])?", fullmatch=True)
+    | st.floats(allow_nan=False, allow_infinity=False).map(repr)
+)
 def test_a_number_keeps_its_text(text):
     number = json_number(text)
-    assert (type(number), str(number)) == (type(exact_number(text)), text)
+    assert (type(number), number, str(number)) == (type(exact := exact_number(text)), exact, text)

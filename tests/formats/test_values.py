@@ -58,6 +58,8 @@ def test_any_count_comes_back_from_its_text(ticks, digits, has_zone):
 def test_timestamps_agree_with_python(moment):
     since = (moment - datetime(1970, 1, 1, tzinfo=UTC)) // timedelta(microseconds=1)
     assert temporal.timestamp_ticks(moment.isoformat(), 6) == since
+    in_utc = since + moment.utcoffset() // timedelta(microseconds=1)
+    assert temporal.timestamp_ticks(f"{moment.replace(tzinfo=None).isoformat()}Z", 9) == 1000 * in_utc
 
 
 def test_a_time_is_never_rounded():

@@ -3,9 +3,10 @@
 This module needs optional libraries, so it is imported only for a pipeline that names a registry.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import lru_cache, partial
+from itertools import repeat
 from typing import Any
 from uuid import UUID
 
@@ -14,7 +15,7 @@ from rafka.connect.pipeline.fields import all_opened
 from rafka.connect.pipeline.registry import RegistrySettings
 from rafka.connect.records import RecordOrigin, from_json, to_json
 from rafka.connect.typed.avro import avro_reading, avro_writing
-from rafka.connect.typed.conversions import SCHEMAS_MAX, TypedReading, converted, fitted
+from rafka.connect.typed.conversions import SCHEMAS_MAX, TypedReading, are_fitting, converted, fitted
 from rafka.connect.typed.json_schema import json_reading, json_writing, with_earlier_fields
 from rafka.connect.typed.protobuf import protobuf_reading
 from rafka.core.record.schema_id import schema_prefix
@@ -96,23 +97,28 @@ class RegistryFormat:
             reading = TypedReading(None)
         return lambda data: (read(data), reading)
 
-    def write(self, form: str, content: Any, declared: DataType | None, subject: str) -> bytes:
-        """Encode a key or value for a subject.
+    def write(self, form: str, contents: list[Any], declared: DataType | None, subject: str) -> list[bytes]:
+        """Encode keys or values for a subject.
 
-        The format "registry" uses the subject's latest schema. "avro" and "json-schema" derive a schema from the
+        The format "registry" uses the subject's latest schema. "avro" and "json-schema" derive a schema from each
         content's type, and register it.
         """
-        write = (
-            self._by_latest(subject)
-            if form == "registry"
-            else self._by_type(form, subject, fitted(declared, content))
-        )
-        try:
-            return write(content)
-        except (ValueError, TypeError, RecursionError) as error:
-            raise RejectedRecord(f"the value does not fit the schema of {subject}: {error}") from error
-        except RegistryUnavailable as error:
-            raise RetriableError(str(error)) from error
+        writers: Iterable[Callable[[Any], bytes]]
+        if form == "registry":
+            writers = repeat(self._by_latest(subject), len(contents))
+        elif declared and are_fitting(declared, contents):
+            writers = repeat(self._by_type(form, subject, declared), len(contents))
+        else:
+            writers = (self._by_type(form, subject, fitted(declared, content)) for content in contents)
+        encoded = []
+        for write, content in zip(writers, contents, strict=True):
+            try:
+                encoded.append(write(content))
+            except (ValueError, TypeError, RecursionError) as error:
+                raise RejectedRecord(f"the value does not fit the schema of {subject}: {error}") from error
+            except RegistryUnavailable as error:
+                raise RetriableError(str(error)) from error
+        return encoded
 
     def _new_by_latest(self, subject: str) -> Callable[[Any], bytes]:
         with _registry_errors():

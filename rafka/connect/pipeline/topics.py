@@ -377,22 +377,17 @@ class TopicEncoder:
                 return to_json_each(contents)
         if form in AS_THEY_ARE:
             return list(map(to_bytes, contents))
-        return [self._structured(content, declared, form, topic, side) for content in contents]
-
-    def _structured(
-        self, content: Any, declared: DataType | None, form: DataFormat, topic: str, side: str
-    ) -> bytes | None:
         # Raw bytes come from a source that does not parse them, so they are parsed here for a structured format.
-        is_raw = isinstance(content, bytes) and (declared is None or declared.kind != "bytes")
+        if isinstance(contents[0], bytes) and (declared is None or declared.kind != "bytes"):
+            if form == "registry" and side == "key":
+                contents = [content.decode(errors="replace") for content in contents]
+            else:
+                contents = _read_each("json" if form in ("json", "registry") else "auto", contents)
         if form == "json":
-            return to_bytes(to_json(from_json(content) if is_raw else content))
-        if is_raw and form == "registry":
-            content = from_json(content) if side == "value" else content.decode(errors="replace")
-        elif is_raw:
-            content = likeliest(content)
+            return [to_bytes(to_json(content)) for content in contents]
         if self._registry is None or form == "connect":
-            return to_bytes(write_embedded(content, declared))
-        return self._registry.write(form, content, declared, f"{topic}-{side}")
+            return [to_bytes(write_embedded(content, declared)) for content in contents]
+        return self._registry.write(form, contents, declared, f"{topic}-{side}")
 
     def _table_header(self, run: ConnectRun) -> tuple[str, bytes] | None:
         """Return the header that keeps the types of rows which are written as plain JSON."""

@@ -12,8 +12,10 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from decimal import Decimal
 from functools import cached_property, partial
 from inspect import signature
+from itertools import repeat
 from typing import Any, ClassVar, Literal
 
 import attrs
@@ -35,7 +37,7 @@ from rafka.connect.pipeline.fields import (
     with_field,
 )
 from rafka.connect.records import UPDATE_HEADER, ConnectRecord, fields_of, from_json, with_content
-from rafka.connect.runs import ConnectRun
+from rafka.connect.runs import ConnectRun, changed_singly
 from rafka.connect.settings import SettingsReader, suggestion
 from rafka.connect.typed.embedded import has_schema, payload_of
 from rafka.connect.typed.logical import is_placeholder
@@ -88,14 +90,13 @@ class _FieldChange(ABC):
     def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
         return _changed(record, self._change, self._types, key=self.changes_keys)
 
-    def change_run(self, run: ConnectRun) -> ConnectRun:
+    def change_run(self, run: ConnectRun) -> list[ConnectRun]:
         values = run.values if run.has_tombstones else list(map(self._change, run.rows()))
         keys, key_schema = run.keys, run.key_schema
         if self.changes_keys and isinstance(keys[0], dict):
             keys, key_schema = list(map(self._change, keys)), self._types(key_schema)
-        return run.replace(
-            keys=keys, values=values, key_schema=key_schema, value_schema=self._types(run.value_schema)
-        )
+        value_schema = self._types(run.value_schema)
+        return [run.replace(keys=keys, values=values, key_schema=key_schema, value_schema=value_schema)]
 
 
 def _required(record: ConnectRecord, name: str) -> Any:
@@ -147,15 +148,29 @@ class FilterTransform:
             )
         return [evolve(record, value=None, value_schema=None)]
 
+    def change_run(self, run: ConnectRun) -> list[ConnectRun]:
+        if run.has_tombstones or self.old_rows == "delete":
+            return changed_singly(self, run)
+        contents = map(field_at, run.rows(), repeat(self.field))
+        kept = [index for index, content in enumerate(contents) if self._holds(opened(content)) != self.drop]
+        return [run.select(kept)] if kept else []
+
+    @cached_property
+    def _bounds(self) -> tuple[Decimal | None, Decimal | None]:
+        above, below = (None if bound is None else number_of(bound) for bound in (self.above, self.below))
+        return above, below
+
     def _holds(self, content: Any) -> bool:
         if content is ABSENT or content is None:
             return self.exists is False
         text = text_of_field(content)
         if self.above is not None or self.below is not None:
-            number = cast(self.field, content, "decimal", ".")
-            if number is None or (self.above is not None and number <= number_of(self.above)):
+            is_plain = type(content) is int and len(text) < 20
+            number = content if is_plain else cast(self.field, content, "decimal", ".")
+            above, below = self._bounds
+            if number is None or (above is not None and number <= above):
                 return False
-            if self.below is not None and number >= number_of(self.below):
+            if below is not None and number >= below:
                 return False
         return (
             self.exists is not False
@@ -216,7 +231,8 @@ class _Rename(_FieldChange):
         return lambda declared: renamed(moved(declared))
 
     def _change(self, fields: dict[str, Any]) -> dict[str, Any]:
-        renamed = dict(zip(map(self.fields.get, fields, fields), fields.values(), strict=True))
+        new_name = self.fields.get
+        renamed = {new_name(name, name): content for name, content in fields.items()}
         if len(renamed) < len(fields):
             raise RejectedRecord.plain("a rename gives two of its fields the same name")
         for old, new in self.fields.items():
@@ -257,13 +273,10 @@ class _Mask:
 
     def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
         if record.value is not None and not self.optional:
-            fields = fields_of(record)
-            if missing := [name for name in self.fields if field_at(fields, name) is ABSENT]:
-                reason = f"it has no field {missing[0]} to mask"
-                raise RejectedRecord(f"{reason}; {suggestion(missing[0], fields)}", without_data=reason)
+            self._check(fields_of(record))
         # A masked field may also be the key, or a part of it. It is then hidden there too.
         key = _readable(record.key)
-        names = list({ENVELOPE_PART.sub("", name): None for name in self.fields})
+        names = self._key_names
         hides_whole_key = not isinstance(key, dict | None) and self._hides(text_of_field(key), record)
         if hides_whole_key or any(field_at(key, name) is not ABSENT for name in names):
             if self.hash_key is None:
@@ -276,6 +289,28 @@ class _Mask:
             )
         return _changed(record, partial(self._mask, self.fields), self._types, key=False)
 
+    def change_run(self, run: ConnectRun) -> list[ConnectRun]:
+        is_key_safe = isinstance(run.keys[0], dict | None) and all(
+            field_at(key, name) is ABSENT for name in self._key_names for key in run.keys
+        )
+        if run.has_tombstones or not is_key_safe:
+            return changed_singly(self, run)
+        rows = run.rows()
+        for fields in rows:
+            self._check(fields)
+        values = list(map(self._mask, repeat(self.fields), rows))
+        return [run.replace(values=values, value_schema=self._types(run.value_schema))]
+
+    def _check(self, fields: dict[str, Any]) -> None:
+        for name in () if self.optional else self.fields:
+            if field_at(fields, name) is ABSENT:
+                reason = f"it has no field {name} to mask"
+                raise RejectedRecord(f"{reason}; {suggestion(name, fields)}", without_data=reason)
+
+    @cached_property
+    def _key_names(self) -> list[str]:
+        return list({ENVELOPE_PART.sub("", name): None for name in self.fields})
+
     @cached_property
     def _types(self) -> TypeChange:
         change = new_types(dict.fromkeys(self.fields, TEXT))
@@ -283,7 +318,7 @@ class _Mask:
 
     @cached_property
     def _key_types(self) -> TypeChange:
-        return new_types({ENVELOPE_PART.sub("", name): TEXT for name in self.fields})
+        return new_types(dict.fromkeys(self._key_names, TEXT))
 
     def _hides(self, key: str, record: ConnectRecord) -> bool:
         """Return whether a key that is no object must be hashed. By default it must if it equals a masked field."""

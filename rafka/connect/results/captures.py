@@ -34,9 +34,9 @@ from rafka.connect.records import (
     to_json,
 )
 from rafka.connect.results.connectors import opened_connector, plain_transforms, runs_user_code
-from rafka.connect.runs import Rejections
+from rafka.connect.runs import Rejections, encoded_records
 from rafka.connect.typed.embedded import has_schema
-from rafka.connect.worker.encoding import encode_batch, encoded_records
+from rafka.connect.worker.encoding import encode_batch
 from rafka.connect.worker.kafka.positions_topic import POSITIONS_CONFIGS, stored_positions
 from rafka.connect.worker.position_records import PositionRecords
 from rafka.connect.worker.rebuilds import BEGUN, FINISHED, REQUESTED, without_rebuilds

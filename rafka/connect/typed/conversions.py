@@ -10,8 +10,9 @@ Inside a pipeline, types are DataTypes. Each format's module translates in both 
 A schema is compiled once, into a function that visits only the fields that need converting.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
+from operator import itemgetter
 from typing import Any, NamedTuple, TypeAlias, get_args
 
 import attrs
@@ -191,6 +192,17 @@ def noted(reading: TypedReading, note: Any) -> TypedReading:
 @lru_cache(SCHEMAS_MAX)
 def _structs_in(declared: DataType) -> list[tuple[str, DataType]]:
     return [(name, field_type) for name, field_type in declared.fields if field_type.kind == "struct"]
+
+
+def are_fitting(declared: DataType, contents: Iterable[Any]) -> bool:
+    """Whether `fitted` would return this very type for each content."""
+    if declared.kind != "struct":
+        return True
+    objects = [content for content in contents if isinstance(content, dict)]
+    names = declared.by_name.keys()
+    return all(map(names.__eq__, map(dict.keys, objects))) and all(
+        are_fitting(field_type, map(itemgetter(name), objects)) for name, field_type in _structs_in(declared)
+    )
 
 
 def fitted(declared: DataType | None, content: Any) -> DataType:

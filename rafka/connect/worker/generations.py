@@ -41,10 +41,10 @@ from rafka.connect.records import (
     SourcePositions,
     to_bytes,
 )
-from rafka.connect.runs import ConnectRun, in_order, mapped, picked, split
+from rafka.connect.runs import ConnectRun, mapped, picked, split
 from rafka.connect.worker.earlier_rows import row_writers
 from rafka.connect.worker.ports import SourceOutput
-from rafka.connect.worker.task import ConnectTask, TransformedRuns
+from rafka.connect.worker.task import SAME_NUMBERS, ConnectTask, TransformedRuns
 from rafka.formats.table_header import MOVED_HEADER
 
 STREAM_PREFIX = "rafka.generation/"
@@ -273,10 +273,16 @@ class RowGenerations:
 
     def marked(self, inputs: Sequence[ConnectRun], encoded: TransformedRuns) -> list[ConnectRun]:
         """Return encoded runs with their generation headers. A record gets one if its input has a key."""
-        tables = in_order(inputs, [[None if run.keys[0] is None else run.topic] * len(run) for run in inputs])
+        tables: dict[int, str | None] = {}
+        for run in inputs:
+            tables |= dict.fromkeys(run.numbers, None if run.keys[0] is None else run.topic)
+        # Records that have kept their numbers have also stayed in their runs, and so are of one table.
+        may_be_mixed = encoded.inputs is not SAME_NUMBERS
         marked = []
         for run in encoded.runs:
-            for part in split(run, picked(tables, picked(encoded.inputs, run.numbers))):
+            for part in (
+                split(run, map(tables.get, picked(encoded.inputs, run.numbers))) if may_be_mixed else [run]
+            ):
                 table = tables[encoded.inputs[part.numbers[0]]]
                 headers = mapped(partial(self._marked_headers, table, part.topic), part.headers)
                 marked.append(part.replace(headers=headers))

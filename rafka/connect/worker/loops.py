@@ -32,7 +32,7 @@ from rafka.connect.results.table_source import TableSource
 from rafka.connect.runs import BatchRuns, Rejections, without
 from rafka.connect.worker.cuts import TransactionalSource, state_of
 from rafka.connect.worker.earlier_rows import SnapshotTombstones
-from rafka.connect.worker.encoding import encode_batch, encoded_records
+from rafka.connect.worker.encoding import encode_batch
 from rafka.connect.worker.generations import RowGenerations
 from rafka.connect.worker.other_writers import OtherWriters
 from rafka.connect.worker.policy import FailurePolicy, closed_afterwards, connecting
@@ -224,16 +224,15 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
             source.note_rejection(batch, record, task.scrub(str(error)))
         encoded = first_snapshot.needed(inputs, encoded)
         runs = generations.marked(inputs.runs, encoded) if source.marks_rows() else encoded.runs
-        records = encoded_records(runs)
-        other_writers.check_topics(records)
+        other_writers.check_topics(runs)
         generations.check_first_snapshots(run.progress.topics)
         generations.follow(batch)
         moved = {**batch.positions, **generations.changed_positions()}
-        if records or dead_letters or moved:
+        if runs or dead_letters or moved:
             state = state_of(capture) if capture else None
             if capture and batch.swept_tables:  # a sweep, as for a TRUNCATE, belongs to the last transaction
                 state = CaptureState.INSIDE
-            output.commit(records + dead_letters, moved, state)
+            output.commit(dead_letters, moved, state, runs)
             for stream, position in moved.items():
                 if position is None:
                     committed.pop(stream, None)
@@ -241,7 +240,7 @@ def _run_source_instance(run: TaskRun, output: SourceOutput) -> bool:
                     committed[stream] = position
         run.note_outputs({written.topic for written in runs} | batch.written_topics)
         read = len(inputs) + len(batch.rejected) + batch.written
-        run.count(read, len(records) + batch.written, len(dead_letters))
+        run.count(read, sum(map(len, runs)) + batch.written, len(dead_letters))
 
     def declare_tables() -> None:
         tables = {}
@@ -456,13 +455,12 @@ def run_copy(run: TaskRun, topics: SinkInput) -> None:
         outputs = {encoded.topic for encoded in runs}
         if not outputs.isdisjoint(task.reads.topic):
             raise FatalError(CIRCLE)
-        records = encoded_records(runs)
         dead_letters = [task.dead_letter(polled[number], error) for number, error in sorted(rejected.items())]
         if polled:
-            other_writers.check_topics(records)
-            topics.forward(records + dead_letters)
+            other_writers.check_topics(runs)
+            topics.forward(runs, dead_letters)
             run.note_outputs(outputs)
-        run.count(len(polled), len(records), len(dead_letters))
+        run.count(len(polled), sum(map(len, runs)), len(dead_letters))
         if is_drained(run, topics, 0, has_read=bool(polled)):
             return
     topics.commit_skipped()

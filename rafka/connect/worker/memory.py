@@ -11,6 +11,7 @@ from rafka.client.cuts import CaptureState
 from rafka.client.offsets import TopicPartition
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions
+from rafka.connect.runs import ConnectRun, encoded_records
 from rafka.connect.worker.ports import OffsetLookup
 from rafka.formats.table_header import TableHeader
 
@@ -33,11 +34,15 @@ class MemoryOutput:
         return stored
 
     def commit(
-        self, records: Sequence[EncodedRecord], positions: SourcePositions, state: CaptureState | None = None
+        self,
+        records: Sequence[EncodedRecord],
+        positions: SourcePositions,
+        state: CaptureState | None = None,
+        runs: Sequence[ConnectRun] = (),
     ) -> None:
         del state
         self.step("before a commit")
-        self.records += records
+        self.records += [*encoded_records(runs), *records]
         merged = self.positions | json.loads(json.dumps(dict(positions)))
         self.positions = {stream: position for stream, position in merged.items() if position is not None}
         self.step("between a commit and its acknowledgement")
@@ -131,8 +136,8 @@ class MemoryInput:
         self.step("between a write and its commit")
         self.committed.update(offsets)
 
-    def forward(self, records: Sequence[EncodedRecord]) -> None:
-        self.produced += records
+    def forward(self, runs: Sequence[ConnectRun], letters: Sequence[EncodedRecord]) -> None:
+        self.produced += [*encoded_records(runs), *letters]
 
     def commit_skipped(self) -> None:
         pass

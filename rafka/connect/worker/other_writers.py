@@ -20,7 +20,7 @@ from rafka.client.reports.lineage.report import describe_lineage, look_up_progra
 from rafka.client.reports.lineage.survey import LineageDetail
 from rafka.connect.cluster import ConnectCluster
 from rafka.connect.errors import FatalError, RetriableError
-from rafka.connect.records import EncodedRecord
+from rafka.connect.runs import ConnectRun
 from rafka.connect.worker.continuity import REGISTRATION_S
 from rafka.connect.worker.task import ConnectTask
 from rafka.net.compression import Compression
@@ -57,12 +57,12 @@ class OtherWriters:
         _check_forgotten(self._cluster, table, others)
         self._trust([subject], started)
 
-    def check_topics(self, records: Iterable[EncodedRecord]) -> None:
+    def check_topics(self, runs: Iterable[ConnectRun]) -> None:
         """Check the topics in which these records would delete rows."""
         task = self._task
         if self._cluster is None or task.is_linked or not (task.has_deleting_filter and task.keeps_table):
             return
-        topics = {record.topic for record in records if record.value is None}
+        topics = {run.topic for run in runs if run.has_tombstones}
         if all(self._is_trusted((topic,)) for topic in topics):
             return
         started = time.monotonic()

@@ -5,14 +5,14 @@ The package `kafka` implements them for a real cluster, and `memory.py` for test
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import groupby
-from operator import attrgetter
 from typing import Protocol, TypeAlias
 
 from rafka.client.cuts import CaptureState
 from rafka.client.offsets import TopicPartition
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.positions import SinkOffset
-from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions
+from rafka.connect.records import EncodedRecord, RecordHeaders, RecordOrigin, SourcePositions
+from rafka.connect.runs import ConnectRun, column
 from rafka.formats.table_header import TableHeader
 
 OffsetLookup: TypeAlias = Callable[
@@ -21,10 +21,17 @@ OffsetLookup: TypeAlias = Callable[
 """Called with each new assignment. Returns a sink's own offsets, or None for the group's."""
 
 
-def size_of(records: Sequence[RecordOrigin] | Sequence[EncodedRecord]) -> int:
+def size_of(records: Sequence[RecordOrigin]) -> int:
     """Return the bytes of records' keys, values and headers."""
-    size = sum(sum(map(len, filter(None, map(attrgetter(side), records)))) for side in ("key", "value"))
-    for headers, equal_ones in groupby(map(attrgetter("headers"), records)):
+    return size_of_columns(*(column(records, field) for field in ("key", "value", "headers")))
+
+
+def size_of_columns(
+    keys: Sequence[bytes | None], values: Sequence[bytes | None], all_headers: Sequence[RecordHeaders]
+) -> int:
+    """Like `size_of`."""
+    size = sum(map(len, filter(None, keys))) + sum(map(len, filter(None, values)))
+    for headers, equal_ones in groupby(all_headers):
         count = len(list(equal_ones))
         for name, content in headers:
             size += count * (len(name) + len(content or b""))
@@ -38,9 +45,13 @@ class SourceOutput(Protocol):
         """Fence every earlier worker of the pipeline, and then return the committed positions."""
 
     def commit(
-        self, records: Sequence[EncodedRecord], positions: SourcePositions, state: CaptureState | None = None
+        self,
+        records: Sequence[EncodedRecord],
+        positions: SourcePositions,
+        state: CaptureState | None = None,
+        runs: Sequence[ConnectRun] = (),
     ) -> None:
-        """Store records and positions in one transaction.
+        """Store records and positions in one transaction. The records of the encoded `runs` come first.
 
         A capture passes the `state` after these records. Its later commits without one count as INSIDE.
         """
@@ -98,8 +109,8 @@ class SinkInput(Protocol):
     def commit(self, offsets: Mapping[TopicPartition, int]) -> None:
         """Commit the group's offsets."""
 
-    def forward(self, records: Sequence[EncodedRecord]) -> None:
-        """Store records, and the offsets of all that was polled, in one transaction."""
+    def forward(self, runs: Sequence[ConnectRun], letters: Sequence[EncodedRecord]) -> None:
+        """Store encoded runs, dead letters, and the offsets of all that was polled, in one transaction."""
 
     def commit_skipped(self) -> None:
         """Move the group past transaction markers and aborted records. All that was polled must be written."""

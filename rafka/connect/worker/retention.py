@@ -19,7 +19,7 @@ from rafka.client.errors import BrokerError, NotAuthorized, NotThere
 from rafka.client.expiry import expiry_refusal, needed_retention_ms, retention_ms
 from rafka.client.protections import look_up_protections
 from rafka.connect.errors import FatalError
-from rafka.connect.records import EncodedRecord, RecordOrigin
+from rafka.connect.records import EncodedColumns, RecordOrigin
 from rafka.connect.worker.task import ConnectTask
 from rafka.core.append import FRESH_MS
 from rafka.core.config import resolve
@@ -65,29 +65,40 @@ class RetentionGuard:
         self._bounds: dict[str, TimeBounds] = {}
         self._warned: set[tuple[str, str]] = set()
 
-    def kept(self, records: Sequence[EncodedRecord]) -> Sequence[EncodedRecord]:
-        """Return the records as they should be written. Their topics must already exist. Raises FatalError."""
+    def kept(self, records: EncodedColumns) -> EncodedColumns:
+        """Return the records as they should be written. Their topic must already exist. Raises FatalError."""
         now_ms = time.time_ns() // 1_000_000
-        return [
-            record if record.timestamp is None else self._timed(record, record.timestamp, now_ms)
-            for record in records
-        ]
+        topic = records.topic
+        own_times = [time_ms for time_ms in records.timestamps if time_ms is not None]
+        # If the oldest and the newest record may keep their times, so may all. A missing timestamp is negative.
+        is_usual = not own_times or (
+            min(own_times) >= 0
+            and all(self._may_keep(topic, time_ms, now_ms) for time_ms in (min(own_times), max(own_times)))
+        )
+        if is_usual:
+            return records
+        times, headers = list(records.timestamps), list(records.headers)
+        for index, time_ms in enumerate(times):
+            if time_ms is not None and not self._may_keep(topic, time_ms, now_ms):
+                times[index], headers[index] = None, ((TIME_HEADER, b"%d" % time_ms), *headers[index])
+        return records._replace(timestamps=times, headers=headers)
 
-    def _timed(self, record: EncodedRecord, record_ms: int, now_ms: int) -> EncodedRecord:
-        topic, age_ms = record.topic, now_ms - record_ms
+    def _may_keep(self, topic: str, record_ms: int, now_ms: int) -> bool:
+        """Whether a record may keep its timestamp. This may raise the topic's retention for it."""
+        age_ms = now_ms - record_ms
         past_ms, future_ms, kept_ms = self._bounds.get(topic) or self._look_up(topic)
         if not -future_ms <= age_ms <= past_ms:
             what, setting = ("old", "before") if age_ms > 0 else ("far ahead", "after")
             self._warn(topic, what, f"message.timestamp.{setting}.max.ms")
         elif age_ms <= max(kept_ms, FRESH_MS):
-            return record
+            return True
         elif self._task.reads is None:
             self._warn(topic, "old", "retention.ms")
         else:
             if record_ms >= 0:  # -1 stands for a missing timestamp
                 self._keep_as_long_as(self._task.reads.topic, topic, age_ms)
-            return record
-        return record._replace(timestamp=None, headers=((TIME_HEADER, b"%d" % record_ms), *record.headers))
+            return True
+        return False
 
     def _keep_as_long_as(self, inputs: Sequence[str], topic: str, age_ms: int) -> None:
         """Make sure that a topic keeps the copies of old records as long as the inputs keep the originals."""

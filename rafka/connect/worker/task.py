@@ -22,7 +22,15 @@ from rafka.connect.pipeline.topics import (
     TopicSourceSettings,
 )
 from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, to_bytes
-from rafka.connect.runs import BatchRuns, ConnectRun, Rejections, convert_runs, runs_of
+from rafka.connect.runs import (
+    BatchRuns,
+    ConnectRun,
+    Rejections,
+    changed_singly,
+    convert_runs,
+    runs_of,
+    without,
+)
 from rafka.formats.migrations import refuse_compatibility_variable
 
 RecordTransform: TypeAlias = Callable[[ConnectRecord], Iterable[ConnectRecord]]
@@ -31,6 +39,8 @@ ERROR_PREFIX = "__connect.errors."
 """That of the headers of Kafka Connect's dead letters (KIP-298)."""
 LETTER_BYTES_MAX = 1_000_000
 REASON_MAX = 1000
+SAME_NUMBERS = range(sys.maxsize)
+"""The `inputs` of records that have kept the numbers of their inputs."""
 WITHHELD = "the reason is withheld, since it may quote a hidden field: `rafka connect test` shows it"
 
 
@@ -44,16 +54,16 @@ class ConnectedTransform(Protocol):
 
 @runtime_checkable
 class RunTransform(Protocol):
-    """A transform that makes one record of each, in the same place and without side effects. Raises RejectedRecord."""
+    """A transform that makes at most one record of each, and has no side effects. Raises RejectedRecord."""
 
-    def change_run(self, run: ConnectRun) -> ConnectRun: ...
+    def change_run(self, run: ConnectRun) -> list[ConnectRun]: ...
 
 
 class TransformedRuns(NamedTuple):
     """What the transforms have made of a batch."""
 
     runs: list[ConnectRun]
-    inputs: Sequence[int] = range(sys.maxsize)
+    inputs: Sequence[int] = SAME_NUMBERS
     """By the number of each record, the number of the input that it was made of."""
 
 
@@ -295,10 +305,16 @@ class ConnectTask:
         return TransformedRuns(runs_of(records), inputs)
 
     def _transformed_run(self, run: ConnectRun) -> list[ConnectRun]:
-        run = run if run.topic else run.replace(topic=self.pipeline)
+        runs = [run if run.topic else run.replace(topic=self.pipeline)]
         for transform in self._run_transforms:
-            run = transform.change_run(run)
-        return runs_without_wrappers(run) if self._opens_wrappers else [run]
+            runs = [result for current in runs for result in transform.change_run(current)]
+        if self._opens_wrappers:
+            runs = [result for current in runs for result in runs_without_wrappers(current)]
+        if self._table_transforms and not run.is_new and sum(map(len, runs)) < len(run):
+            # A record that a filter has dropped may have to delete its row.
+            (dropped,) = without([run], {number for kept in runs for number in kept.numbers})
+            runs += changed_singly(self.transformed, dropped)
+        return runs
 
     @cached_property
     def _run_transforms(self) -> list[RunTransform]:

@@ -32,6 +32,8 @@ def _fields(content: object, path: DocumentPath) -> Iterator[tuple[DocumentPath,
     elif isinstance(content, float):
         number = Decimal(str(content))
         yield path, str(int(number)) if number == int(number) else str(number.normalize())
+    elif type(content) is int:
+        yield path, str(content)  # as JSON has it, in a tenth of the time
     elif content is not None:
         yield path, content if isinstance(content, str) else json.dumps(content)
 

@@ -5,6 +5,7 @@ from hypothesis import strategies as st
 
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.columns import BatchEncoder, RecordColumns
+from rafka.core.record.reader import rows_of
 
 FIELDS = st.none() | st.binary(max_size=5) | st.sampled_from([bytes(64), bytes(9000)])
 TIMES = st.integers(0, 70) | st.integers(0, 1 << 21) | st.integers(0, 1 << 47)
@@ -14,6 +15,14 @@ ROWS = st.tuples(
 PLAIN_ROWS = st.tuples(
     st.binary(max_size=70), st.sampled_from([b"", b"1", bytes(2047), bytes(2048)]), st.just(()), TIMES
 )
+
+
+@given(
+    st.lists(st.sampled_from([(), (("a", b"1"),), (("a", b"2"),), (("a", b"1"), ("b", None))]), min_size=1)
+)
+def test_each_record_is_read_with_its_own_headers(all_headers):
+    batch = build_batch([Record(None, b"v", headers) for headers in all_headers], timestamp=0)
+    assert [row[2] for row in rows_of(batch)] == all_headers
 
 
 @settings(max_examples=120)

@@ -13,11 +13,12 @@ import json
 import os
 import re
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from datetime import timedelta
+from itertools import count, repeat
 from pathlib import Path
-from typing import BinaryIO, Literal, NamedTuple
+from typing import BinaryIO, Literal, TypeAlias
 
 import attrs
 
@@ -25,7 +26,7 @@ from rafka.connect.connectors.files.marks import FileMark, FileMoved
 from rafka.connect.connectors.files.names import suffix_of
 from rafka.connect.errors import FatalError, SettingError
 from rafka.core.record.builder import Record
-from rafka.formats.documents import documents, element, usual_element
+from rafka.formats.documents import documents, element, usual_elements
 from rafka.formats.encoding import MARK, OPTION, REFUSE, UTF8, EncodingError, allows_nul, is_encoding
 from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, split, text_of
 from rafka.formats.table import CsvLayout, TableFormat
@@ -100,15 +101,13 @@ class FileSourceSettings:
             raise SettingError("encoding", "there is no such encoding")
 
 
-class FileEntry(NamedTuple):
-    """A record that was parsed from a file, or a piece of input that could not be parsed."""
+FileEntry: TypeAlias = tuple[bytes | None, bytes | None, str, str]
+"""A record that was parsed from a file, or a piece of input that could not be parsed.
 
-    key: bytes | None
-    value: bytes | None
-    problem: str
-    """Why the input is unreadable, with the file and the line; "" for a good record."""
-    place: str
-    """The file and the line."""
+It has the key, the value, why the input is unreadable ("" for a good record), and the file and the line.
+"""
+_Parsed: TypeAlias = tuple[int, bytes | None, bytes | None, str]
+"""A record's line within the round, its key, its value, and why it is unreadable."""
 
 
 def in_settings_words(message: object) -> str:
@@ -120,6 +119,12 @@ def in_settings_words(message: object) -> str:
 def _misfit(line: int, problem: object, data: bytes) -> InputRecord:
     """Wrap unreadable input as a record whose MISFIT header holds the reason, so that parsing can go on after it."""
     return InputRecord(line, Record(None, data, headers=((MISFIT, str(problem).encode(errors="replace")),)))
+
+
+def _parsed(entry: InputRecord) -> _Parsed:
+    line, record, _ = entry
+    reason = dict(record.headers).get(MISFIT) if record.headers else None
+    return line, record.key, record.value, reason.decode() if reason else ""
 
 
 class FileRound:
@@ -184,20 +189,26 @@ class FileRound:
         self.mark.after(file, size)
         self.mark.start = size
         problem = f"{self._name}: a whole file may have {WHOLE_BYTES_MAX:,} bytes, and it has {size:,}"
-        return FileEntry(None, content, problem if size > wanted else "", self._name)
+        return None, content, problem if size > wanted else "", self._name
 
     def _round(self, file: BinaryIO, codec: str, end: int) -> Iterator[FileEntry]:
         """Yield the entries between the mark and the byte offset `end`. After the last one, begin the next round."""
         mark = self.mark.after(file, end)
         header = _first_lines(file, codec, self._first, mark.header_lines) if mark.start else b""
         try:
-            for index, (line, record, _) in enumerate(self._records(self._chunks(file, header, end), codec)):
-                if self._format == "csv" and mark.start == 0 and index == 0:
+            parsed = self._records(self._chunks(file, header, end), codec)
+            for index, (line, key, value, reason) in enumerate(parsed):
+                if index == 0 and self._format == "csv" and mark.start == 0:
                     mark.header_lines = line - 1
                 # Skip the records of this round that were delivered before a restart.
                 if index >= mark.records:
                     mark.records += 1
-                    yield self._entry(line, record)
+                    yield (
+                        key,
+                        value,
+                        reason and self._located(line, reason),
+                        f"{self._name}:{line + mark.lines}",
+                    )
         except InputError as error:
             # If the parser has failed at the very end of a followed file, the rest may still be written.
             if not (self._settings.follow and self._is_exhausted):
@@ -209,11 +220,6 @@ class FileRound:
             mark.start = end
             mark.records = 0
             mark.lines += self._line_ends - mark.header_lines
-
-    def _entry(self, line: int, record: Record) -> FileEntry:
-        reason = dict(record.headers).get(MISFIT) if record.headers else None
-        problem = self._located(line, reason.decode()) if reason else ""
-        return FileEntry(record.key, record.value, problem, f"{self._name}:{line + self.mark.lines}")
 
     def _located(self, line: int, problem: object) -> str:
         """Prefix a problem with the file's name and line. `line` counts within this round."""
@@ -278,7 +284,7 @@ class FileRound:
             self._line_ends += chunk.count(b"\n")
             yield chunk
 
-    def _records(self, chunks: Iterator[bytes], codec: str) -> Iterator[InputRecord]:
+    def _records(self, chunks: Iterator[bytes], codec: str) -> Iterator[_Parsed]:
         settings = self._settings
         file_format = self._format
         is_lines = file_format == "lines"
@@ -300,18 +306,16 @@ class FileRound:
                 is_growing=self._is_growing and self.mark.is_blank,
                 is_fresh=self._is_fresh,
             )
-            yield from table.entries(text, self._notify)
+            yield from map(_parsed, table.entries(text, self._notify))
         elif file_format == "json":
             for document in documents(text):
                 try:
-                    yield element(document, settings.key)
+                    yield _parsed(element(document, settings.key))
                 except InputError as error:
-                    yield _misfit(document.line, error, document.text.encode())
+                    yield _parsed(_misfit(document.line, error, document.text.encode()))
         else:
             for first, lines in split(text):
-                yield from (
-                    self._line(number, line) for number, line in enumerate(lines, first) if line.strip()
-                )
+                yield from self._lines(first, lines)
 
     def _stable_layout(self, detected: CsvLayout) -> CsvLayout:
         """Return the CSV layout that the first round detected, so that later rounds parse their rows the same way."""
@@ -325,14 +329,25 @@ class FileRound:
             header_line=settings.header_line or stored.header_line,
         )
 
+    def _lines(self, first: int, lines: list[bytes]) -> Iterable[_Parsed]:
+        """Parse the lines from the number `first` on: all at once, unless one of them is blank or unusual."""
+        joined = b"\n".join(lines)
+        if 0 not in joined and _is_utf8(joined) and all(map(bytes.strip, lines)):
+            if self._format == "lines":
+                return zip(count(first), repeat(None), lines, repeat(""))
+            if columns := usual_elements(lines, self._settings.key):
+                return zip(count(first), columns[0], columns[1], repeat(""))
+        return (_parsed(self._line(number, line)) for number, line in enumerate(lines, first) if line.strip())
+
     def _line(self, number: int, line: bytes) -> InputRecord:
         encoding = self._settings.encoding
         if (is_nul := 0 in line and not allows_nul(encoding)) or not _is_utf8(line):
             return _misfit(number, EncodingError(number, encoding, OPTION, is_nul=is_nul).problem, line)
         if self._format == "lines":
             return InputRecord(number, Record(None, line))
-        if (record := usual_element(line, self._settings.key)) is not None:
-            return InputRecord(number, record)
+        if columns := usual_elements([line], self._settings.key):
+            (key,), (value,) = columns
+            return InputRecord(number, Record(key, value))
         try:
             (document,) = documents([b"[" + line + b"]"])
             return element(document, self._settings.key)._replace(line=number)

@@ -12,7 +12,7 @@ from itertools import islice
 
 import attrs
 
-from rafka.connect.batches import SourceBatch
+from rafka.connect.batches import RecordKind, SourceBatch
 from rafka.connect.connector import SourceConnector
 from rafka.connect.connectors.files.folder import FileFolder
 from rafka.connect.connectors.files.marks import FileMoved
@@ -107,42 +107,42 @@ class FileSource(SourceConnector):
         size = 0
         for _ in range(BATCH_FILES):
             name = self._due[0]
-            file_batch = SourceBatch()
             # A copy of the file's mark (its read position), to restore if the file turns out to be unreadable.
             mark_before = attrs.evolve(folder.marks[name])
+            first_name = mark_before.origin or name
             try:
-                size += self._read(folder, name, file_batch)
+                entries, entry_bytes = self._read(folder, name, first_name)
             except FatalError as error:
                 self._failure = error
                 folder.marks[name] = mark_before
                 return
             if folder.marks.get(name) != mark_before:
                 folder.unsaved.add(name)
-            batch.records += file_batch.records
-            batch.rejected += file_batch.rejected
+            kind = RecordKind("", None, None, headers=(("file", first_name.encode(errors="replace")),))
+            for key, value, problem, place in entries:
+                if problem:
+                    batch.reject(new_record(value, key, "", kind.headers, place=place), problem)
+                else:
+                    batch.add(kind, key, value, place)
+            size += entry_bytes
             if (
                 not self._due
-                or len(batch.records) + len(batch.rejected) >= BATCH_RECORDS
+                or batch.record_count + len(batch.rejected) >= BATCH_RECORDS
                 or size > BATCH_BYTES
             ):
                 return
 
-    def _read(self, folder: FileFolder, name: str, batch: SourceBatch) -> int:
-        """Add one file's next records to a batch, and return the size of their values in bytes."""
-        first_name = folder.marks[name].origin or name
+    def _read(self, folder: FileFolder, name: str, first_name: str) -> tuple[list[FileEntry], int]:
+        """Return one file's next entries, and the size of their values in bytes."""
         self._entries = self._entries or self._entries_of(folder, name, first_name)
-        headers = (("file", first_name.encode(errors="replace")),)
+        entries = []
         size = 0
         try:
-            for count, (key, value, problem, place) in enumerate(self._entries, 1):
-                record = new_record(value, key, "", headers, place=place)
-                if problem:
-                    batch.reject(record, problem)
-                else:
-                    batch.records.append(record)
-                size += len(value or b"")
-                if count == BATCH_RECORDS or size > BATCH_BYTES:
-                    return size
+            for entry in self._entries:
+                entries.append(entry)
+                size += len(entry[1] or b"")
+                if len(entries) == BATCH_RECORDS or size > BATCH_BYTES:
+                    return entries, size
             self._due.popleft()
         except FileMoved:
             for unread in self._due:
@@ -151,7 +151,7 @@ class FileSource(SourceConnector):
         except PermissionError as error:
             raise FatalError(f"{folder.root / name}: {error.strerror}") from error
         self._entries = None
-        return size
+        return entries, size
 
     def _entries_of(self, folder: FileFolder, name: str, first_name: str) -> Generator[FileEntry, None, None]:
         if self.settings.format is None and (reason := why_not_text(suffix_of(name))):

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from rafka.formats.quick_json import DECODE
 from rafka.speedups import hot
 
 
@@ -29,6 +30,8 @@ def picked(row: dict[str, Any], names: tuple[str, ...]) -> dict[str, Any] | None
 @hot
 def float_of_text(text: str) -> Any:
     """Parse a float of PostgreSQL. NaN and the infinities, which do not end in a digit, stay text."""
+    if "." in text:
+        return DECODE(text)  # several times faster than `float`
     return text if text.endswith(("N", "y")) else float(text)
 
 

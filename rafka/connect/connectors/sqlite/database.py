@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from functools import lru_cache, partial
+from math import nan
 from pathlib import Path
 from types import NoneType
 from typing import Any, Literal
@@ -46,6 +47,16 @@ def is_passing(error: Exception) -> bool:
     """Whether the file is locked, missing, or on a disk that has trouble."""
     # The low byte of an extended result code is the primary code.
     return getattr(error, "sqlite_errorcode", 0) & 0xFF in TEMPORARY_CODES
+
+
+def _quickly_bound(cells: ColumnCells) -> ColumnCells:
+    """Return booleans as integers and nulls as NaN, which SQLite stores as NULL.
+
+    For each boolean and None, Python looks for an adapter, which takes longer than the rest of a row's INSERT.
+    """
+    if {bool, NoneType}.isdisjoint(map(type, cells)):
+        return cells
+    return [nan if cell is None else int(cell) if type(cell) is bool else cell for cell in cells]
 
 
 @lru_cache(256)
@@ -185,7 +196,8 @@ class SqliteDatabase:
             statement = f"DELETE FROM {self.table(action.table)} WHERE {key_condition(self, action)}"
         else:
             statement = f" VALUES ({', '.join(['%s'] * len(columns))}) ".join(insertion(self, action))
-        self._connection.executemany(_with_question_marks(statement), zip(*columns, strict=True))
+        rows = zip(*map(_quickly_bound, columns), strict=True)
+        self._connection.executemany(_with_question_marks(statement), rows)
 
     def update(self, action: RowAction, columns: Sequence[ColumnCells]) -> list[int]:
         return update_each(self, action, columns)

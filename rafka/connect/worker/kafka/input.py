@@ -21,6 +21,7 @@ from rafka.connect.connector import ConnectorContext
 from rafka.connect.errors import RetriableError
 from rafka.connect.positions import OffsetLedger
 from rafka.connect.records import EncodedRecord, RecordOrigin
+from rafka.connect.runs import ConnectRun, encoded_columns
 from rafka.connect.worker.continuity import InputContinuity, TaskContinuity
 from rafka.connect.worker.kafka.input_topics import InputTopics
 from rafka.connect.worker.kafka.member import GroupMember
@@ -86,7 +87,7 @@ class KafkaInput:
         task = self._task
         if task.has_deleting_filter and task.has_rows and task.compacts and task.fixed_output:
             # The lineage shows only outputs that exist, and other writers must see this one before the first record.
-            self._writer.create_topics([EncodedRecord(task.fixed_output, b"", None)])
+            self._writer.create_topics(encoded_columns([EncodedRecord(task.fixed_output, b"", None)]))
 
         def mark_gap(cause: str) -> None:
             # Each start finds a gap again, until the task has written past it. `logs` identifies it as the same gap.
@@ -149,13 +150,14 @@ class KafkaInput:
         self._writer.write(letters)
         self._checks.note_dead_letters(letters)
 
-    def forward(self, records: Sequence[EncodedRecord]) -> None:
+    def forward(self, runs: Sequence[ConnectRun], letters: Sequence[EncodedRecord]) -> None:
         writer = self._writer
-        writer.create_topics(records)
-        self._checks.note_dead_letters(records)
-        records = self._retention.kept(records)
+        parts = encoded_columns(letters, runs)
+        writer.create_topics(parts)
+        self._checks.note_dead_letters(letters)
+        parts = list(map(self._retention.kept, parts))
         with writer.producer.transaction(self._member.consumer):
-            written_topics = self._checks.await_writes(writer.producer, writer.enqueue(records))
+            written_topics = self._checks.await_writes(writer.producer, writer.enqueue(parts))
         self._checks.note_commit(written_topics)
 
     def limits(self, topic: str) -> TopicLimits:
@@ -169,16 +171,18 @@ class KafkaInput:
         writer = self._writer
         for topic_partition, offset in unread.items():
             consumer.seek(topic_partition, offset, consumer.leader_epoch_before(topic_partition, offset))
-        writer.create_topics(letters)
+        letter_parts = encoded_columns(letters)
+        writer.create_topics(letter_parts)
         self._checks.note_dead_letters(letters)
         samples = [EncodedRecord(run.partition.topic, None, None, timestamp=min(run.times)) for run in runs]
-        self._retention.kept(samples)  # only to check that the topics keep such old records
+        for part in encoded_columns(samples):
+            self._retention.kept(part)  # only to check that the topics keep such old records
         with writer.producer.transaction(consumer):
             deliveries = [
                 writer.producer.enqueue_batch(topic, tails, partition=partition, timestamps=times)
                 for (topic, partition), tails, times in runs
             ]
-            writer.enqueue(letters)
+            writer.enqueue(letter_parts)
             written_topics = self._checks.await_writes(writer.producer, deliveries)
         self._checks.note_commit(written_topics)
 

@@ -12,7 +12,8 @@ from rafka.client.reports.lineage.record import RETIRED, record_group
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.errors import RetriableError
-from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions
+from rafka.connect.records import EncodedColumns, EncodedRecord, RecordOrigin, SourcePositions
+from rafka.connect.runs import ConnectRun, encoded_columns
 from rafka.connect.worker.continuity import TaskContinuity
 from rafka.connect.worker.cuts import CutTracker
 from rafka.connect.worker.kafka.link_topic import choose_cleanup
@@ -98,19 +99,24 @@ class KafkaOutput:
             self.commit([], positions)  # in the new epoch, so that the next start does not report it again
 
     def commit(
-        self, records: Sequence[EncodedRecord], positions: SourcePositions, state: CaptureState | None = None
+        self,
+        records: Sequence[EncodedRecord],
+        positions: SourcePositions,
+        state: CaptureState | None = None,
+        runs: Sequence[ConnectRun] = (),
     ) -> None:
         writer = self._writer
         checks = self._checks
-        writer.create_topics(records)
+        parts = encoded_columns(records, runs)
+        writer.create_topics(parts)
         if self._may_compact_link:
-            self._choose_link_cleanup(records)
+            self._choose_link_cleanup(parts)
         checks.note_dead_letters(records)
-        records = self._retention.kept(records)
+        parts = list(map(self._retention.kept, parts))
         with writer.producer.transaction():
-            written_topics = checks.await_writes(writer.producer, writer.enqueue(records))
+            written_topics = checks.await_writes(writer.producer, writer.enqueue(parts))
             ends = self._ends_records(written_topics, state)
-            writer.enqueue([*ends, *self._position_records.encode(positions)])
+            writer.enqueue(encoded_columns([*ends, *self._position_records.encode(positions)]))
         checks.note_commit(written_topics if positions else ())
 
     def _ends_records(self, topics: Sequence[str], state: CaptureState | None) -> list[EncodedRecord]:
@@ -135,16 +141,15 @@ class KafkaOutput:
     def declare_tables(self, tables: Mapping[str, TableHeader]) -> None:
         writer = self._writer
         if topics := list(filter(writer.create_table_topic, tables)):
+            declarations = [self._position_records.encode_table(topic, tables[topic]) for topic in topics]
             with writer.producer.transaction():
-                writer.enqueue(
-                    [self._position_records.encode_table(topic, tables[topic]) for topic in topics]
-                )
+                writer.enqueue(encoded_columns(declarations))
 
-    def _choose_link_cleanup(self, records: Sequence[EncodedRecord]) -> None:
+    def _choose_link_cleanup(self, parts: Sequence[EncodedColumns]) -> None:
         """Decide at the first record, and again at one without a key, which a compacted topic would refuse."""
         assert self._task.writes is not None
         topic = self._task.writes.topic
-        keys = [record.key for record in records if record.topic == topic]
+        keys = [key for part in parts if part.topic == topic for key in part.keys]
         if keys and (None in keys or not self._is_link_compacted):
             self._is_link_compacted = self._may_compact_link = choose_cleanup(
                 self._writer.admin, self._task, topic, has_keys=None not in keys

@@ -4,9 +4,8 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
-from itertools import groupby
+from itertools import chain
 from math import inf
-from operator import attrgetter
 from typing import NamedTuple
 
 from rafka.client.continuity.compaction import expiry_text, look_up_cleanup
@@ -17,8 +16,9 @@ from rafka.client.producer.batches import BatchDelivery
 from rafka.client.protections import look_up_protections, plain_outputs
 from rafka.connect.cluster import ConnectCluster, ensure_topic
 from rafka.connect.errors import FatalError
-from rafka.connect.records import EncodedRecord
-from rafka.connect.worker.ports import size_of
+from rafka.connect.records import EncodedColumns, EncodedRecord
+from rafka.connect.runs import encoded_columns
+from rafka.connect.worker.ports import size_of_columns
 from rafka.connect.worker.retention import time_bounds
 from rafka.connect.worker.task import LETTER_BYTES_MAX, ConnectTask
 from rafka.core.errors import ErrorCode
@@ -128,14 +128,14 @@ class TaskWriter:
             self._record_limits[topic] = limit, time.monotonic() + LIMIT_KEPT_S
         return limit
 
-    def create_topics(self, records: Sequence[EncodedRecord]) -> None:
+    def create_topics(self, parts: Sequence[EncodedColumns]) -> None:
         """Create those of the records' topics that are missing. Raises FatalError if one does not suit its records."""
-        new_topics = {record.topic for record in records} - self._existing_topics
+        new_topics = {part.topic for part in parts} - self._existing_topics
         if len(self._existing_topics) + len(new_topics) > TOPICS_MAX:
             raise FatalError(f"the pipeline would write to more than {TOPICS_MAX:,} topics: check its routes")
         if not (new_topics or self._compacted_topics):
             return
-        keyless_topics = {record.topic for record in records if record.key is None}
+        keyless_topics = {part.topic for part in parts if None in part.keys}
         for topic in sorted(new_topics):
             self._create_topic(topic, has_keys=topic not in keyless_topics)
         if topic := min(keyless_topics & self._compacted_topics, default=""):
@@ -241,42 +241,44 @@ class TaskWriter:
 
     def write(self, records: Sequence[EncodedRecord]) -> None:
         """Write records outside a transaction, and wait for their acknowledgements."""
-        self.create_topics(records)
-        deliveries = self.enqueue(records)
+        parts = encoded_columns(records)
+        self.create_topics(parts)
+        deliveries = self.enqueue(parts)
         self.producer.flush()
         for delivery in deliveries:
             self.producer.confirmed(delivery)
 
-    def enqueue(self, records: Sequence[EncodedRecord]) -> list[BatchDelivery]:
-        """Hand records to the producer as columns, in the order of each topic, and return their deliveries."""
+    def enqueue(self, parts: Sequence[EncodedColumns]) -> list[BatchDelivery]:
+        """Hand records to the producer, and return their deliveries."""
         deliveries = []
         now_ms = time.time_ns() // 1_000_000
-        by_topic = sorted(records, key=attrgetter("topic"))
-        for (topic, partition), run in groupby(by_topic, attrgetter("topic", "partition")):
-            for chunk in _chunks(list(run)):
-                _, keys, values, headers, times, _ = zip(*chunk, strict=True)
-                has_timestamps = times.count(None) < len(times)
-                delivery = self.producer.enqueue_batch(
-                    topic,
-                    values,
-                    keys=keys,
-                    headers=headers if any(headers) else None,
-                    partition=partition,
-                    timestamps=[now_ms if timestamp is None else timestamp for timestamp in times]
-                    if has_timestamps
-                    else now_ms,
-                )
-                deliveries.append(delivery)
+        for topic, keys, values, headers, times, partition in chain.from_iterable(map(_chunks, parts)):
+            has_timestamps = times.count(None) < len(times)
+            delivery = self.producer.enqueue_batch(
+                topic,
+                values,
+                keys=keys,
+                headers=headers if any(headers) else None,
+                partition=partition,
+                timestamps=[now_ms if timestamp is None else timestamp for timestamp in times]
+                if has_timestamps
+                else now_ms,
+            )
+            deliveries.append(delivery)
         return deliveries
 
 
-def _chunks(records: list[EncodedRecord]) -> Iterator[list[EncodedRecord]]:
-    """Halve a list of records until each part is small enough to be handed to the producer at once."""
-    if len(records) > CHUNK_RECORDS or (len(records) > 1 and size_of(records) > CHUNK_BYTES):
-        yield from _chunks(records[: len(records) // 2])
-        yield from _chunks(records[len(records) // 2 :])
+def _chunks(whole: EncodedColumns) -> Iterator[EncodedColumns]:
+    """Halve records until each part is small enough to be handed to the producer at once."""
+    topic, keys, values, headers, times, partition = whole
+    count = len(keys)
+    if count > CHUNK_RECORDS or (count > 1 and size_of_columns(keys, values, headers) > CHUNK_BYTES):
+        for half in (slice(count // 2), slice(count // 2, count)):
+            yield from _chunks(
+                EncodedColumns(topic, keys[half], values[half], headers[half], times[half], partition)
+            )
     else:
-        yield records
+        yield whole
 
 
 def write_dead_letters(cluster: ConnectCluster, task: ConnectTask, letters: Sequence[EncodedRecord]) -> None:
