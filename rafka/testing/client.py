@@ -9,7 +9,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING, NamedTuple, TypeVar, cast
 
 from rafka.client.admin_requests import TopicToCreate, create_topics_request, delete_topics_by_id_request
-from rafka.client.batches.fetch import LOAD_FETCHES, LOAD_WAIT_MS
+from rafka.client.batches.fetch import LOAD_FETCHES, LOAD_WAIT_MS, visible_end
 from rafka.client.configs import check_as, describe_configs
 from rafka.client.consumer.completed_fetch import records_from
 from rafka.client.drivers.direct import DirectConnection
@@ -195,12 +195,15 @@ def read(
         check(data.error_code, str(leader))
         batches = bytes(data.records or b"")  # type: ignore[arg-type]  # received records are one buffer
         if not batches:
-            if offset >= list_offset(leader, EARLIEST_LOCAL):
+            visible = visible_end(data, isolation)
+            # Compaction may have left no records between the offset and an open transaction.
+            may_be_gap = empty_fetches and visible < data.high_watermark
+            if offset >= visible or (may_be_gap and offset >= list_offset(leader, EARLIEST_LOCAL)):
                 break
-            # The offset is only in the object store, and the broker sends nothing until it has loaded the records.
+            # The broker is loading the records from the object store, or limiting its checks of old records.
             empty_fetches += 1
             if empty_fetches == LOAD_FETCHES:
-                raise Unanswered(f"{leader}: the object store has not delivered offset {offset}")
+                raise Unanswered(f"{leader}: the broker has not delivered offset {offset}")
             continue
         empty_fetches = 0
         fetched, offset = records_from(

@@ -40,6 +40,20 @@ def test_a_batch_that_compaction_has_emptied_is_passed_over(monkeypatch) -> None
     assert (record.key, record.value) == (b"k", b"v")
 
 
+def test_an_empty_answer_below_the_end_is_not_taken_for_the_end(monkeypatch) -> None:
+    """A broker gives one while it limits its checks of old records, as after an erasure."""
+    answers = [b"", b"", bytes(build_batch([Record(b"k", b"v")], timestamp=1))]
+
+    def ask(port, request):
+        data = PartitionData(high_watermark=1, last_stable_offset=1, records=answers.pop(0))
+        return [FetchResponse(responses=[FetchableTopicResponse(partitions=[data])])]
+
+    monkeypatch.setattr(client, "ask", ask)
+    monkeypatch.setattr(client, "list_offset", lambda *_: 0)
+    records = client.read(client.LeaderEndpoint(1, 0, "t", bytes(16), 0), 0, 1, isolation=1)
+    assert [record.value for record in records] == [b"v"]
+
+
 def test_an_offset_past_the_high_watermark_is_not_taken_for_the_end(monkeypatch) -> None:
     flipped = bytes(build_batch([Record(b"k", b"v")], timestamp=1, base_offset=1 << 40))
     topic = FetchableTopicResponse(partitions=[PartitionData(high_watermark=4, records=flipped)])
