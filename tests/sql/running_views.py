@@ -1,6 +1,7 @@
 """Defines views on a real broker, feeds their input, and runs them in a thread or a process."""
 
 import json
+import signal
 import subprocess
 import sys
 import threading
@@ -38,10 +39,14 @@ def order(broker, count):
 
 @contextmanager
 def running(broker, directory, *options):
-    words = [sys.executable, "-m", "rafka", "sql", "--run", "--state-dir", directory, "-b", broker.bootstrap]
-    with subprocess.Popen([*words, *options]) as process:
+    words = [sys.executable, "-X", "faulthandler", "-m", "rafka", "sql", "--run", "--state-dir", directory]
+    with subprocess.Popen([*words, "-b", broker.bootstrap, *options]) as process:
         try:
             yield process
+        except subprocess.TimeoutExpired:
+            process.send_signal(signal.SIGABRT)  # it prints where its threads hang
+            process.wait()
+            raise
         finally:
             process.kill()
 
