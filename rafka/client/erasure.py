@@ -247,11 +247,9 @@ def _of_store(state: PartitionErasure, count: int, views: Mapping[int, Partition
         is_done = any(view.store_count >= count for view in views.values())
         return "" if is_done else "the partition has no leader that answers"
     # Another broker may know sooner, but `found_in` needs the leader's word.
-    return (
-        ""
-        if leader_view.store_count >= count
-        else leader_view.store_problem or "its objects are being rewritten"
-    )
+    if leader_view.store_count >= count:
+        return ""
+    return leader_view.store_problem or "its objects are being rewritten"
 
 
 def _of_broker(answer: DescribeErasuresResponse) -> Iterator[str]:
