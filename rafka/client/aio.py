@@ -15,11 +15,12 @@ from typing import Unpack, cast
 
 from rafka.client import asynchronous
 from rafka.client.consumer.callbacks import Callback, callbacks_of
-from rafka.client.drivers.base import LINGER_S, NEVER
+from rafka.client.drivers.base import LINGER_S
 from rafka.client.drivers.event_loop import EventLoopDriver
 from rafka.client.drivers.factory import make_admin, make_consumer, make_producer, make_share_consumer
 from rafka.client.drivers.system import SYSTEM, ClientClock, ClientEnvironment
 from rafka.client.machine import ApplicationMachine
+from rafka.client.network.link import NEVER
 from rafka.client.outputs import Pending
 from rafka.client.settings import (
     ClientOptions,

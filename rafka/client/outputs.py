@@ -162,6 +162,7 @@ class FetchToken:
     link: int
 
 
+@hot
 @value
 class Settled:
     """Wake the callers that wait for this result."""

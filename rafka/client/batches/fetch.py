@@ -42,7 +42,9 @@ class FetchLimits(NamedTuple):
     min_bytes: int = 1
 
 
-class FetchPosition(NamedTuple):
+@hot
+@value
+class FetchPosition:
     """Where to fetch a partition."""
 
     place: TopicPartition
@@ -74,20 +76,15 @@ class FetchedBatch:
 def fetch_request(positions: Iterable[FetchPosition], limits: FetchLimits) -> FetchRequest:
     """Return the request for one leader. Only the first partition with records may exceed its limit."""
     topics: dict[str, FetchTopic] = {}
-    for (name, index), topic_id, offset, leader_epoch, last_epoch in positions:
+    partition_bytes = limits.partition_bytes
+    for position in positions:
+        name, index = position.place
         wanted = blank_fetch_partition()
-        wanted.partition, wanted.fetch_offset, wanted.partition_max_bytes = (
-            index,
-            offset,
-            limits.partition_bytes,
-        )
-        wanted.current_leader_epoch, wanted.last_fetched_epoch, wanted.log_start_offset = (
-            leader_epoch,
-            last_epoch,
-            -1,
-        )
+        wanted.partition, wanted.fetch_offset = index, position.offset
+        wanted.current_leader_epoch, wanted.last_fetched_epoch = position.leader_epoch, position.last_epoch
+        wanted.partition_max_bytes, wanted.log_start_offset = partition_bytes, -1
         if name not in topics:
-            topics[name] = FetchTopic(topic=name, topic_id=topic_id)
+            topics[name] = FetchTopic(topic=name, topic_id=position.topic_id)
         topics[name].partitions.append(wanted)
     return FetchRequest(
         max_wait_ms=limits.wait_ms,
@@ -104,15 +101,18 @@ def fetch_results(
 ) -> list[tuple[FetchPosition, PartitionData]]:
     """Pair the partitions of a response with what was asked of them. A throttled response has none."""
     has_names = bool(response.responses and response.responses[0].topic)  # later versions have ids instead
-    requested: dict[tuple[object, int], FetchPosition] = {}
+    requested: dict[object, dict[object, FetchPosition]] = {}
     for position in positions:
-        name_or_id: object = position.place.topic if has_names else bytes(position.topic_id)
-        requested[name_or_id, position.place.partition] = position
+        name, index = position.place
+        name_or_id: object = name if has_names else position.topic_id
+        if name_or_id not in requested:
+            requested[name_or_id] = {}
+        requested[name_or_id][index] = position
     results = []
     for topic in response.responses:
-        name_or_id = topic.topic or bytes(topic.topic_id)
+        by_index = requested.get(topic.topic or bytes(topic.topic_id), {})
         for data in topic.partitions:
-            asked = requested.get((name_or_id, data.partition_index))
+            asked = by_index.get(data.partition_index)
             if asked is not None:
                 results.append((asked, data))
     return results

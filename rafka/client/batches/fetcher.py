@@ -7,7 +7,7 @@ The check, or *validation*, detects a truncated log (KIP-320). An `EpochQuery` a
 epoch of the last `fetched` record ends. A reader's `place` is its topic and partition.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final, Generic, TypeVar
 
 from rafka.client.batches.fetch import FetchLimits, FetchPosition, fetch_request, fetch_results
@@ -33,6 +33,7 @@ REFRESHES_MAX: Final = 8
 
 After that, the epoch is assumed to come from another log, such as a deleted topic of the same name.
 """
+_UNLIMITED: Final = 1 << 62
 
 
 def back_off(reader: BatchReader, cluster: NetworkClient, now: Now) -> None:
@@ -44,21 +45,23 @@ def back_off(reader: BatchReader, cluster: NetworkClient, now: Now) -> None:
 
 @hot
 class BatchFetcher(Generic[R]):
-    """The base class of fetchers. A subclass decides when a reader is full, and handles an offset out of range."""
+    """The base class of fetchers. A subclass sets when a reader is full, and handles an offset out of range."""
 
     def __init__(self, cluster: NetworkClient, timeout_ms: float) -> None:
         self.error: ClientError | None = None
         """A permanent error, for the client's machine to take and raise."""
         self._cluster = cluster
         self._timeout_ms = timeout_ms
-        self._queries: dict[int, list[tuple[R, EpochQuery]]] = {}
-        self._fetches: dict[int, tuple[dict[TopicPartition, R], list[FetchPosition]]] = {}
-        self._full_readers: dict[int, list[R]] = {}
+        self._full_records = self._full_bytes = _UNLIMITED
+        """A reader is full once it has buffered that many records, or that many bytes."""
+        self._queries: dict[int, list[tuple[BatchReader, EpochQuery]]] = {}
+        self._fetches: dict[int, tuple[dict[TopicPartition, BatchReader], list[FetchPosition]]] = {}
+        self._full_readers: dict[int, list[BatchReader]] = {}
         """The readers that were full at the last `fetch`, by leader."""
 
     @hot
     def fetch(
-        self, readers: Iterable[R], limits: FetchLimits, now: Now, brief_wait_ms: int | None = None
+        self, readers: Iterable[BatchReader], limits: FetchLimits, now: Now, brief_wait_ms: int | None = None
     ) -> None:
         """Send a fetch to each leader that has none in flight.
 
@@ -66,12 +69,13 @@ class BatchFetcher(Generic[R]):
         wait for long, and that reader could not be refilled meanwhile. If `brief_wait_ms` is given, such a leader
         gets a fetch with this wait instead.
         """
-        readers_by_leader: dict[int, list[R]] = {}
+        readers_by_leader: dict[int, list[BatchReader]] = {}
         self._full_readers = {}
         for reader in self._validated(readers, now):
             if reader.is_paused or reader.retry_at > now.mono:
                 continue
-            leader = self._cluster.topology.leader(reader.place.topic, reader.place.partition)
+            name, index = reader.place
+            leader = self._cluster.topology.leader(name, index)
             if self._is_full(reader):
                 self._full_readers.setdefault(leader, []).append(reader)
             elif leader < 0:
@@ -89,9 +93,13 @@ class BatchFetcher(Generic[R]):
         """Whether a fetch or a validation is in flight."""
         return bool(self._fetches or self._queries)
 
+    @hot
     def has_new_room(self) -> bool:
         """Return whether a leader that had full readers at the last `fetch` has none now."""
-        return any(not any(map(self._is_full, readers)) for readers in self._full_readers.values())
+        return bool(self._full_readers) and not all(map(self._has_full_reader, self._full_readers.values()))
+
+    def _has_full_reader(self, readers: list[BatchReader]) -> bool:
+        return any(map(self._is_full, readers))
 
     def answered(self, call: InFlightRequest, now: Now) -> None:
         """Handle a response, or its loss."""
@@ -101,29 +109,31 @@ class BatchFetcher(Generic[R]):
         else:
             self._take_epochs(self._queries.pop(call.node), call, now)
 
-    def _is_full(self, reader: R) -> bool:
-        raise NotImplementedError
+    @hot
+    def _is_full(self, reader: BatchReader) -> bool:
+        return reader.buffered_records >= self._full_records or reader.buffered_bytes >= self._full_bytes
 
     def _out_of_range(self, reader: R, leader_epoch: int, now: Now) -> None:
         raise NotImplementedError
 
-    def _retry(self, reader: R, now: Now) -> None:
+    def _retry(self, reader: BatchReader, now: Now) -> None:
         self._cluster.refresh()
         back_off(reader, self._cluster, now)
 
-    def _fail(self, reader: R, error: ClientError, now: Now) -> None:
+    def _fail(self, reader: BatchReader, error: ClientError, now: Now) -> None:
         self.error = error
         back_off(reader, self._cluster, now)
 
     # ---- fetching ------------------------------------------------------------------------------------
 
     @hot
-    def _fetch_from(self, node: int, readers: list[R], limits: FetchLimits, now: Now) -> None:
-        positions = [reader.wanted(self._cluster.topology) for reader in readers]
-        self._fetches[node] = (
-            dict(zip([position.place for position in positions], readers, strict=True)),
-            positions,
-        )
+    def _fetch_from(self, node: int, readers: list[BatchReader], limits: FetchLimits, now: Now) -> None:
+        readers_by_place: dict[TopicPartition, BatchReader] = {}
+        positions: list[FetchPosition] = []
+        for reader in readers:
+            readers_by_place[reader.place] = reader
+            positions.append(reader.wanted(self._cluster.topology))
+        self._fetches[node] = readers_by_place, positions
         request = fetch_request(positions, limits)
         self._cluster.ask(request, self, now, node=node, lane=FETCH_LANE, timeout_ms=self._timeout_ms)
 
@@ -133,38 +143,43 @@ class BatchFetcher(Generic[R]):
         if isinstance(answer, FetchResponse):
             if answer.error_code and answer.error_code not in RETRIABLE:
                 self.error = BrokerError(answer.error_code, f"a fetch from node {node}")
+            # A direct call from compiled code would rule out an override.
+            take: Callable[..., None] = self._take
             for position, data in fetch_results(positions, answer):
                 reader = readers.pop(position.place, None)
                 if reader is not None and reader.next_fetch == position.offset:
-                    self._take(reader, data, position.leader_epoch, now)
+                    take(reader, data, position.leader_epoch, now)
             if answer.throttle_time_ms and not answer.error_code:
                 return  # a throttled response omits partitions, and the connection pauses by itself
         for reader in readers.values():
             self._retry(reader, now)
 
+    @hot
     def _take(self, reader: R, data: PartitionData, leader_epoch: int, now: Now) -> None:
-        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+        if data.error_code:
+            self._take_error(reader, data.error_code, leader_epoch, now)
+            return
+        try:
+            reader.add(data, leader_epoch)
+        except ClientError as error:
+            self._fail(reader, error, now)
+
+    def _take_error(self, reader: R, code: int, leader_epoch: int, now: Now) -> None:
+        if code == ErrorCode.OFFSET_OUT_OF_RANGE:
             self._out_of_range(reader, leader_epoch, now)
-        elif data.error_code in RETRIABLE:
+        elif code in RETRIABLE:
             self._retry(reader, now)
-        elif data.error_code:
-            self._fail(
-                reader, BrokerError(data.error_code, str(reader.place), resource=reader.place.topic), now
-            )
         else:
-            try:
-                reader.add(data, leader_epoch)
-            except ClientError as error:
-                self._fail(reader, error, now)
+            self._fail(reader, BrokerError(code, str(reader.place), resource=reader.place.topic), now)
 
     # ---- validation ----------------------------------------------------------------------------------
 
     @hot
-    def _validated(self, readers: Iterable[R], now: Now) -> list[R]:
+    def _validated(self, readers: Iterable[BatchReader], now: Now) -> list[BatchReader]:
         """Return the readers that need no validation, and start to validate the others."""
         topology = self._cluster.topology
-        valid: list[R] = []
-        by_leader: dict[int, list[tuple[R, EpochQuery]]] = {}
+        valid: list[BatchReader] = []
+        by_leader: dict[int, list[tuple[BatchReader, EpochQuery]]] = {}
         for reader in readers:
             name, index = reader.place
             epoch = topology.epoch(name, index)
@@ -185,7 +200,9 @@ class BatchFetcher(Generic[R]):
             self._cluster.ask(epoch_request([query for _, query in queries]), self, now, node=leader)
         return valid
 
-    def _take_epochs(self, queries: list[tuple[R, EpochQuery]], call: InFlightRequest, now: Now) -> None:
+    def _take_epochs(
+        self, queries: list[tuple[BatchReader, EpochQuery]], call: InFlightRequest, now: Now
+    ) -> None:
         topics = call.answer.topics if isinstance(call.answer, OffsetForLeaderEpochResponse) else []
         ends = {(topic.topic, end.partition): end for topic in topics for end in topic.partitions}
         for reader, query in queries:

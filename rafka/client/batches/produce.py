@@ -1,11 +1,10 @@
 """The Produce request, what its results mean, producer ids and sequence numbers. Sources: KIP-98, KIP-126."""
 
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import Final, TypeVar
 
 from rafka.client.errors import check
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import TopicPartition
 from rafka.client.script import Steps, call
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.init_producer_id_response import InitProducerIdResponse
@@ -15,6 +14,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.types import Buffer, Uuid
 from rafka.speedups import hot
 
+P = TypeVar("P", bound=tuple[str, int])
 ProducerIdentity = tuple[int, int]
 """A producer id and its epoch."""
 NO_IDENTITY: Final[ProducerIdentity] = (-1, -1)
@@ -42,7 +42,7 @@ def sequence_after(sequence: int, count: int) -> int:
 
 @hot
 def produce_request(
-    batches: Mapping[TopicPartition, Buffer],
+    batches: Mapping[P, Buffer],
     topic_id: Callable[[str], Uuid],
     *,
     timeout_ms: int,
@@ -51,15 +51,18 @@ def produce_request(
     expected_offset: int = -1,
 ) -> ProduceRequest:
     """Return the request that appends one batch to each partition. Topics have name and id, to suit any version."""
-    topics: dict[str, TopicProduceData] = {}
+    topics: dict[str, TopicProduceData] = {}  # the messages' constructors would run in the interpreter
     for (name, index), batch in batches.items():
         if name not in topics:
-            topics[name] = TopicProduceData(name=name, topic_id=topic_id(name))
-        data = PartitionProduceData(index=index, records=batch, expected_offset=expected_offset)
+            topic = topics[name] = object.__new__(TopicProduceData)
+            topic.name, topic.topic_id, topic.partition_data = name, topic_id(name), []
+        data = object.__new__(PartitionProduceData)
+        data.index, data.records, data.expected_offset = index, batch, expected_offset
         topics[name].partition_data.append(data)
-    return ProduceRequest(
-        transactional_id=transactional_id, acks=acks, timeout_ms=timeout_ms, topic_data=list(topics.values())
-    )
+    request = object.__new__(ProduceRequest)
+    request.transactional_id, request.acks, request.timeout_ms = transactional_id, acks, timeout_ms
+    request.topic_data = list(topics.values())
+    return request
 
 
 @hot

@@ -11,6 +11,7 @@ from typing import TypeAlias, TypeVar
 from rafka.client.offsets import TopicPartition
 from rafka.core.errors import ConfigError
 from rafka.core.shape import field, mutable, value
+from rafka.speedups import hot
 
 
 @value
@@ -71,6 +72,7 @@ def callbacks_of(
     return callbacks
 
 
+@hot
 @mutable
 class CallbackQueue:
     """The rebalance callback that is waiting to run or running. At most one is waiting at a time."""
@@ -83,6 +85,7 @@ class CallbackQueue:
     """The partitions that need no further revocation callback."""
 
     @property
+    @hot
     def is_busy(self) -> bool:
         """Whether a callback is due or running."""
         return self.is_running or self._due is not None

@@ -7,8 +7,10 @@ Source: KIP-447.
 
 from rafka.client.consumer.partition import AssignedPartition
 from rafka.client.offsets import Position, TopicPartition
+from rafka.speedups import hot
 
 
+@hot
 class ConsumerCheckpoint:
     """Remembers, for each partition, the position of the first returned record that no transaction has committed."""
 
@@ -19,6 +21,7 @@ class ConsumerCheckpoint:
         self.lost: TopicPartition | None = None
         """A partition that the consumer gave up while it had uncommitted records. The transaction must then abort."""
 
+    @hot
     def note_reading(self, state: AssignedPartition) -> None:
         """Note that records of a partition are about to be returned."""
         if state not in self._starts:

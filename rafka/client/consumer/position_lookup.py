@@ -64,7 +64,9 @@ class PositionLookup:
                 return False
             self._take(self._pending, now)
             self._pending = None
-        unpositioned = without_position(states, now)
+        if not (unpositioned := without_position(states, now)):
+            self._versions = {}
+            return has_ended
         topics = self._cluster.topology.topics
         in_known_topics = [
             state
@@ -73,13 +75,11 @@ class PositionLookup:
         ]
         unpositioned = in_known_topics or unpositioned  # a missing topic holds up no other
         self._versions = {state: state.version for state in unpositioned}
-        if unpositioned:
-            timeout_ms = self._cluster.settings.operation_timeout_ms
-            self._pending = self._scripts.run(
-                self._look_up(unpositioned), now, "finding the starting offsets", timeout_ms
-            )
-            has_ended |= self._pending.is_done
-        return has_ended
+        timeout_ms = self._cluster.settings.operation_timeout_ms
+        self._pending = self._scripts.run(
+            self._look_up(unpositioned), now, "finding the starting offsets", timeout_ms
+        )
+        return has_ended or self._pending.is_done
 
     def _look_up(self, states: list[AssignedPartition]) -> Steps[Positions]:
         """Return the starting offsets of the partitions whose leaders answer.

@@ -5,7 +5,6 @@ broker.
 """
 
 import threading
-from abc import ABC, abstractmethod
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
@@ -14,25 +13,27 @@ from rafka.client.drivers.security import providers_of
 from rafka.client.drivers.system import SYSTEM, ClientClock
 from rafka.client.errors import ClientError
 from rafka.client.machine import DrivenMachine
+from rafka.client.network.link import NEVER
 from rafka.client.outputs import Dial, FetchToken, HangUp, Output, Settled, Transmit
 from rafka.core.types import Buffer, MonoNs, Now
+from rafka.speedups import hot
 
 if TYPE_CHECKING:
     from rafka.client.drivers.tls import ClientTlsChannel
 
-NEVER = MonoNs(1 << 62)
 LINGER_S = 1.0
 """The time that a closing link may take to send its remaining bytes."""
 
 
-class ClientDriver(ABC):
+@hot
+class ClientDriver:
     """Drives one machine. A subclass connects, sends, disconnects, wakes callers and sets the timer."""
 
     def __init__(self, machine: DrivenMachine, clock: ClientClock = SYSTEM.now) -> None:
         self.machine = machine
         self.now = clock
         machine.unsent_bytes = self.unsent_bytes
-        self._armed = NEVER
+        self._armed: MonoNs = NEVER
         """The time of the next turn, unless an event comes first."""
         self._providers = providers_of(machine.settings.security)
         self._hosts: dict[int, str] = {}
@@ -40,6 +41,11 @@ class ClientDriver(ABC):
         self._channels: dict[int, ClientTlsChannel] = {}
 
     def turn(self) -> None:
+        """Take a turn. A subclass may add work of its own."""
+        self._run_machine()
+
+    @hot
+    def _run_machine(self) -> None:
         """Tick the machine and perform its outputs.
 
         If the tick raises, the machine is closed so that no caller waits forever, and the error propagates.
@@ -48,14 +54,19 @@ class ClientDriver(ABC):
             self.machine.tick(self.now())
         except BaseException:
             self.machine.abandon()
+            self._perform_outputs()
             raise
-        finally:
-            for output in self.machine.drain():
-                self._perform(output)
-            due = self.machine.deadline()
-            self._armed = NEVER if due is None else due
-            self._arm()
+        self._perform_outputs()
 
+    @hot
+    def _perform_outputs(self) -> None:
+        for output in self.machine.drain():
+            self._perform(output)
+        due = self.machine.deadline()
+        self._armed = NEVER if due is None else due
+        self._arm()
+
+    @hot
     def schedule_turn(self) -> None:
         """Set the timer to an earlier time if the machine's deadline has become earlier."""
         due = self.machine.deadline()
@@ -63,6 +74,7 @@ class ClientDriver(ABC):
             self._armed = due
             self._arm()
 
+    @hot
     def on_received(self, link: int, data: memoryview) -> None:
         """Handle received bytes."""
         channel = self._channels.get(link)
@@ -92,16 +104,21 @@ class ClientDriver(ABC):
         self.machine.lost(link, self.now(), reason if channel is None else channel.explain_end(reason))
         self.turn()
 
-    @abstractmethod
     def unsent_bytes(self) -> int:
         """Return the number of unsent bytes on all links."""
+        raise NotImplementedError
 
+    @hot
     def _perform(self, output: Output) -> None:
+        if isinstance(output, Transmit):
+            self._send(output.link, output.data)
+        elif isinstance(output, Settled):
+            self._wake(output.pending.waiter)
+        else:
+            self._manage_link(output)
+
+    def _manage_link(self, output: Dial | HangUp | FetchToken) -> None:
         match output:
-            case Transmit(link, data):
-                self._send(link, data)
-            case Settled(pending):
-                self._wake(pending.waiter)
             case Dial(link, host, port):
                 self._hosts[link] = host
                 self._dial(link, host, port)
@@ -117,6 +134,7 @@ class ClientDriver(ABC):
                     daemon=True,
                 ).start()
 
+    @hot
     def _send(self, link: int, data: Buffer) -> None:
         if self._providers.tls is None:
             self._transmit(link, data)
@@ -135,26 +153,26 @@ class ClientDriver(ABC):
         event(self.now())
         self.schedule_turn()
 
-    @abstractmethod
     def _call_from_thread(self, function: Callable[[], None]) -> None:
         """Run a function where it may use the machine, unless the event loop has ended."""
+        raise NotImplementedError
 
-    @abstractmethod
     def _dial(self, link: int, host: str, port: int) -> None:
         """Begin to connect."""
+        raise NotImplementedError
 
-    @abstractmethod
     def _transmit(self, link: int, data: Buffer) -> None:
         """Queue bytes for sending, in order."""
+        raise NotImplementedError
 
-    @abstractmethod
     def _hang_up(self, link: int) -> None:
         """Close a link once its queued bytes are sent."""
+        raise NotImplementedError
 
-    @abstractmethod
     def _wake(self, waiter: object) -> None:
         """Wake the caller that waits for a result."""
+        raise NotImplementedError
 
-    @abstractmethod
     def _arm(self) -> None:
         """Set the timer to `_armed`; NEVER clears it."""
+        raise NotImplementedError

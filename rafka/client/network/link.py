@@ -2,7 +2,7 @@
 
 from collections import deque
 from enum import Enum
-from typing import Protocol
+from typing import Final, Protocol
 
 from rafka.client.errors import ClientError
 from rafka.core.message import Message
@@ -10,6 +10,9 @@ from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
 from rafka.net.kafka.client_session import ClientSession
 from rafka.speedups import hot
+
+NEVER: Final = MonoNs(1 << 62)
+"""A time after every deadline."""
 
 
 class ResponseHandler(Protocol):
@@ -91,13 +94,15 @@ class BrokerLink:
         self.waiting.append(call)
 
     @hot
-    def next_due(self) -> MonoNs | None:
-        """Return the earliest deadline of the link and its requests."""
-        deadlines = [call.due for call in self.in_flight]
-        if self.waiting:
-            deadlines += [call.due for call in self.waiting]
-        if self.state is not LinkState.READY:
-            deadlines.append(self.due)
+    def next_due(self) -> MonoNs:
+        """Return the earliest deadline of the link and its requests; NEVER if there is none."""
+        due = NEVER if self.state is LinkState.READY else self.due
         if self.throttled_until:
-            deadlines.append(self.throttled_until)
-        return min(deadlines) if deadlines else None
+            due = min(due, self.throttled_until)
+        if self.in_flight:  # an empty deque's iterator is not free
+            for call in self.in_flight:
+                due = min(due, call.due)
+        if self.waiting:
+            for call in self.waiting:
+                due = min(due, call.due)
+        return due

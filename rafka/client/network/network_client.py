@@ -32,7 +32,7 @@ from rafka.client.errors import (
     Unanswered,
     Unsupported,
 )
-from rafka.client.network.link import BrokerLink, InFlightRequest, LinkState, ResponseHandler
+from rafka.client.network.link import NEVER, BrokerLink, InFlightRequest, LinkState, ResponseHandler
 from rafka.client.network.metadata_schedule import MetadataSchedule
 from rafka.client.network.topology import Topology, metadata_request, tenant_refusal
 from rafka.client.outputs import ClientOutbox, Dial, FetchToken, HangUp, Transmit
@@ -254,17 +254,14 @@ class NetworkClient:
         """Return the time of the next tick."""
         if self._to_notify:
             return MonoNs(0)
-        deadlines = [call.due for call in self._anywhere] if self._anywhere else []
+        earliest: MonoNs = self._anywhere_deadline() if self._anywhere else NEVER
         for link in self._links.values():
             if link.unsent:
                 return MonoNs(0)
-            if (due := link.next_due()) is not None:
-                deadlines.append(due)
-        if self._anywhere and not self._has_general_link():
-            deadlines.append(min([self._dial_after.get(node, MonoNs(0)) for node in self._candidates()]))
+            earliest = min(earliest, link.next_due())
         if (due := self._metadata.deadline()) is not None:
-            deadlines.append(due)
-        return min(deadlines) if deadlines else None
+            earliest = min(earliest, due)
+        return None if earliest == NEVER else earliest
 
     @hot
     def flush(self) -> None:
@@ -459,8 +456,11 @@ class NetworkClient:
 
     # ---- any broker --------------------------------------------------------------------------------
 
-    def _has_general_link(self) -> bool:
-        return any(link.lane == GENERAL for link in self._links.values())
+    def _anywhere_deadline(self) -> MonoNs:
+        deadlines = [call.due for call in self._anywhere]
+        if not any(link.lane == GENERAL for link in self._links.values()):
+            deadlines += [self._dial_after.get(node, MonoNs(0)) for node in self._candidates()]
+        return min(deadlines)
 
     def _candidates(self) -> list[int]:
         return [*self.topology.addresses, *self._bootstrap]

@@ -4,10 +4,10 @@ A script is a generator that yields steps (requests, sleeps or conditions) and r
 `client/script.py`.
 """
 
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from rafka.client.errors import ClientError, TimedOut
-from rafka.client.network.link import InFlightRequest
+from rafka.client.network.link import NEVER, InFlightRequest
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.outputs import ClientOutbox, Pending
 from rafka.client.script import Sleep, Step, Steps, Until
@@ -15,6 +15,7 @@ from rafka.core.errors import RafkaError
 from rafka.core.shape import field, mutable
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs, Now
+from rafka.speedups import hot
 
 T = TypeVar("T")
 
@@ -46,9 +47,7 @@ class RunningScript(Generic[T]):
     """The time at which the first of its consecutive failed requests was sent."""
 
 
-ENDLESS: Final = MonoNs(1 << 62)
-
-
+@hot
 class ScriptRunner:
     """The running scripts of one client."""
 
@@ -65,7 +64,7 @@ class ScriptRunner:
         """Start a script. `about` names the operation in a timeout error, and a `timeout_ms` of None means no
         limit.
         """
-        due = ENDLESS if timeout_ms is None else MonoNs(now.mono + timeout_ms * MS)
+        due = NEVER if timeout_ms is None else MonoNs(now.mono + timeout_ms * MS)
         script = RunningScript(steps, Pending[T](), about, due)
         self._running[script.pending] = script
         self._advance(script, None, now)
@@ -94,14 +93,12 @@ class ScriptRunner:
         script.calls = []
         self._advance(script, replies if script.is_list else replies[0], now)
 
+    @hot
     def tick(self, now: Now) -> None:
         """Resume the scripts whose wait has ended, and fail those past their deadline."""
         for script in list(self._running.values()):
             if script.due <= now.mono:
-                self._finish(script)
-                last = str(script.last_error or self._cluster.failure)
-                why = f"{script.about} took too long{': ' if last else ''}{last}"
-                self._out.fail(script.pending, TimedOut(why))
+                self._time_out(script)
             elif script.wakes_at is not None and script.wakes_at <= now.mono:
                 script.wakes_at = None
                 self._advance(script, None, now)
@@ -109,9 +106,10 @@ class ScriptRunner:
                 script.until = None
                 self._advance(script, None, now)
 
+    @hot
     def deadline(self) -> MonoNs | None:
         """Return the time of the next tick."""
-        earliest = None
+        earliest: MonoNs | None = None
         for running in self._running.values():
             if running.until is not None and running.until.holds():
                 return MonoNs(0)
@@ -119,6 +117,11 @@ class ScriptRunner:
             if earliest is None or due < earliest:
                 earliest = due
         return earliest
+
+    def _time_out(self, script: RunningScript[Any]) -> None:
+        self._finish(script)
+        last = str(script.last_error or self._cluster.failure)
+        self._out.fail(script.pending, TimedOut(f"{script.about} took too long{': ' if last else ''}{last}"))
 
     def _advance(self, script: RunningScript[T], reply: object, now: Now) -> None:
         """Run a script until it yields or ends."""

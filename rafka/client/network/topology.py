@@ -16,6 +16,7 @@ from rafka.core.types import ZERO_UUID, Uuid
 from rafka.speedups import hot
 
 
+@hot
 @value
 class TopicLeaders:
     """A topic's last known metadata."""
@@ -86,6 +87,7 @@ class Topology:
         topic = self.topics.get(name)
         return ZERO_UUID if topic is None else topic.topic_id
 
+    @hot
     def name_of(self, name: str, topic_id: Uuid) -> str:
         """Return the name of a topic in an answer, which newer versions identify only by id; "" if it is unknown."""
         return name or self.names.get(Uuid(bytes(topic_id)), "")

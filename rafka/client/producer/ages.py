@@ -16,14 +16,19 @@ from rafka.client.script import persist
 from rafka.core.append import FRESH_MS
 from rafka.core.errors import ErrorCode
 from rafka.core.types import Now
+from rafka.speedups import hot
 
 
+@hot
 def age_of(times: Sequence[int] | int, now: Now) -> int:
     """Return the age in ms of the oldest timestamp. A negative one means none, and has no age."""
-    oldest = times if isinstance(times, int) else min(times)
-    if oldest < 0 and not isinstance(times, int):
-        oldest = min((time for time in times if time >= 0), default=-1)
+    oldest: int = times if isinstance(times, int) else _oldest_of(times)
     return 0 if oldest < 0 else now.wall - oldest
+
+
+def _oldest_of(times: Sequence[int]) -> int:
+    oldest = min(times)
+    return oldest if oldest >= 0 else min((time for time in times if time >= 0), default=-1)
 
 
 class AgeLimits:

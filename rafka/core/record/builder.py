@@ -14,21 +14,26 @@ from typing import cast
 
 from rafka.core.record.batch import (
     CONTROL,
-    CRC_STARTS,
     HEADER_BYTES,
     LENGTH_OVERHEAD,
     MAGIC,
     TRANSACTIONAL,
 )
 from rafka.core.record.compression import NONE, Codecs
-from rafka.core.record.crc32c import crc32c
+from rafka.core.record.crc32c import summed
 from rafka.core.record.reader import rows_of
 from rafka.core.record.values import pack_values
 from rafka.core.record.varint import write_varint
 from rafka.core.shape import value
 from rafka.core.types import Buffer
+from rafka.speedups import hot
 
-_header = Struct(">qiibIhiqqqhii")
+_FRONT = Struct(">qiibI")
+"""The first fields of a header: base offset, length, leader epoch, magic and CRC."""
+_COVERED = Struct(">hiqqqhii")
+"""The other fields, which the CRC covers: attributes, last offset delta, first and latest timestamp, the producer's id,
+epoch and sequence, and the number of records.
+"""
 
 
 @value
@@ -44,18 +49,22 @@ class Record:
     """The record's offset if it was read from a batch; otherwise -1."""
 
 
+@hot
 class EncodedRecords:
     """Records that lack only their batch's header, as `columns.py` encodes them. Times are in ms."""
 
+    @hot
     def __init__(self, time: int) -> None:
         self.base_time = self.max_time = time
         self.count = 0
         self.body = bytearray()
 
+    @hot
     def __len__(self) -> int:
         return self.count
 
 
+@hot
 def build_batch(  # noqa: PLR0913 – a batch header has that many fields
     records: Sequence[Record] | Sequence[bytes] | EncodedRecords,
     *,
@@ -81,30 +90,42 @@ def build_batch(  # noqa: PLR0913 – a batch header has that many fields
     the batch spans all offsets from `base_offset` up to `end_offset`, as a batch does after compaction.
     """
     assert records, "an empty batch is only ever left behind by compaction"
-    times, body = _packed(records, timestamp, None if end_offset is None else base_offset)
+    encoded = (
+        records
+        if isinstance(records, EncodedRecords)
+        else _encoded(records, timestamp, None if end_offset is None else base_offset)
+    )
+    body: Buffer = encoded.body
     if codec != NONE:
         assert codecs is not None
         body = codecs.compress(codec, body, level)
     attributes = codec | (TRANSACTIONAL if transactional else 0) | (CONTROL if control else 0)
-    batch = bytearray(HEADER_BYTES)
-    count = len(records)
-    last_delta = count - 1 if end_offset is None else end_offset - 1 - base_offset
-    numbers = (last_delta, times[0], max(times), producer_id, producer_epoch, base_sequence, count)
-    length = HEADER_BYTES - LENGTH_OVERHEAD + len(body)
-    _header.pack_into(batch, 0, base_offset, length, leader_epoch, MAGIC, 0, attributes, *numbers)
-    batch += body
-    # The CRC is at bytes 17 to 20, and covers everything after it.
-    batch[17:CRC_STARTS] = crc32c(memoryview(batch)[CRC_STARTS:]).to_bytes(4, "big")
-    return batch
+    last_delta = encoded.count - 1 if end_offset is None else end_offset - 1 - base_offset
+    covered = _COVERED.pack(
+        attributes,
+        last_delta,
+        encoded.base_time,
+        encoded.max_time,
+        producer_id,
+        producer_epoch,
+        base_sequence,
+        encoded.count,
+    )
+    return _with_crc(base_offset, leader_epoch, covered, body)
 
 
 def empty_batch(start: int, end: int) -> bytearray:
     """Build a batch without records, like those that compaction leaves. It takes a reader past its offsets."""
-    batch = bytearray(HEADER_BYTES)
-    # The last offset delta, two timestamps, the producer's id, epoch and sequence, and the number of records.
-    numbers = (end - start - 1, -1, -1, -1, -1, -1, 0)
-    _header.pack_into(batch, 0, start, HEADER_BYTES - LENGTH_OVERHEAD, -1, MAGIC, 0, NONE, *numbers)
-    batch[17:CRC_STARTS] = crc32c(memoryview(batch)[CRC_STARTS:]).to_bytes(4, "big")
+    return _with_crc(start, -1, _COVERED.pack(NONE, end - start - 1, -1, -1, -1, -1, -1, 0), b"")
+
+
+@hot
+def _with_crc(base_offset: int, leader_epoch: int, covered: bytes, body: Buffer) -> bytearray:
+    length = HEADER_BYTES - LENGTH_OVERHEAD + len(body)
+    crc: int = summed(body, summed(covered, 0))
+    batch = bytearray(_FRONT.pack(base_offset, length, leader_epoch, MAGIC, crc))
+    batch += covered
+    batch += body
     return batch
 
 
@@ -116,20 +137,20 @@ def records_of(batch: Buffer, codecs: Codecs | None = None) -> list[Record]:
     return [Record(*row) for row in rows_of(batch, codecs)]
 
 
-def _packed(
-    records: Sequence[Record] | Sequence[bytes] | EncodedRecords, timestamp: int, base_offset: int | None
-) -> tuple[list[int], bytes | bytearray]:
-    """Return timestamps that start with the first and include the latest, and the encoded records.
-
-    With a `base_offset`, the records keep their own offsets.
-    """
-    if isinstance(records, EncodedRecords):
-        return [records.base_time, records.max_time], records.body
+def _encoded(
+    records: Sequence[Record] | Sequence[bytes], timestamp: int, base_offset: int | None
+) -> EncodedRecords:
+    """Encode records. With a `base_offset`, they keep their own offsets."""
+    encoded = EncodedRecords(timestamp)
+    encoded.count = len(records)
     if isinstance(records[0], bytes):
-        return [timestamp], pack_values(cast("Sequence[bytes]", records))
+        encoded.body += pack_values(cast("Sequence[bytes]", records))
+        return encoded
     full_records = cast("Sequence[Record]", records)
     times = [timestamp if record.timestamp is None else record.timestamp for record in full_records]
-    return times, _records(full_records, times, base_offset)
+    encoded.base_time, encoded.max_time = times[0], max(times)
+    encoded.body = _records(full_records, times, base_offset)
+    return encoded
 
 
 def _records(records: Sequence[Record], times: list[int], base_offset: int | None) -> bytearray:

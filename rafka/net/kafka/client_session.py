@@ -15,6 +15,7 @@ Sources: the Kafka protocol guide, KIP-35, KIP-368, KIP-511.
 """
 
 from collections import deque
+from functools import cache
 from struct import Struct
 from typing import TYPE_CHECKING, Final
 
@@ -24,9 +25,10 @@ from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.response_header import ResponseHeader
 from rafka.core.errors import ErrorCode, LocalProtocolError, LoginRefused, RemoteProtocolError
 from rafka.core.message import Message, codec, encode
+from rafka.core.shape import value
 from rafka.core.types import MonoNs
-from rafka.net.frame import Frames, frame_of
-from rafka.net.kafka.fetch_client import decode_response, encode_request
+from rafka.net.frame import SIZE, Frames
+from rafka.net.kafka.client_codec import decode_response, encode_request
 from rafka.speedups import hot
 
 if TYPE_CHECKING:
@@ -38,9 +40,39 @@ GREETING_VERSION: Final = 0
 
 BROKER_REGISTRATION: Final = 62
 """Only a controller listener serves this API."""
-_HEADER: Final = Struct(">hhih")
-"""api key, api version, correlation id, length of the client id."""
+_HEADER: Final = Struct(">ihhih")
+"""size of the frame, api key, api version, correlation id, length of the client id."""
+_CORRELATION_ID: Final = Struct(">i")
 _BY_REQUEST: Final = {f"{api.name}Request": api for api in APIS.values()}
+
+
+@hot
+@value
+class _Exchange:
+    """What is the same for all requests and responses of one version of an API."""
+
+    version: int
+    request_tags: bytes
+    """The end of the request's header: an empty section of tagged fields, if the version has one."""
+    response_header_version: int
+    response_type: type[Message]
+
+
+@cache
+def _exchange_of(key: int, version: int) -> _Exchange:
+    tags = b"\0" if request_header_version(key, version) >= 2 else b""
+    return _Exchange(version, tags, response_header_version(key, version), APIS[key].response)
+
+
+@hot
+def _read_header(frame: memoryview, version: int) -> tuple[int, int]:
+    """Return the correlation id of a response, and the end of its header. Raises RemoteProtocolError."""
+    end = _CORRELATION_ID.size
+    if len(frame) > end and not (version and frame[end]):  # there is no tagged field
+        (correlation_id,) = _CORRELATION_ID.unpack_from(frame, 0)
+        return correlation_id, end + 1 if version else end
+    header, header_end = codec(ResponseHeader, version).decode(frame, 0)
+    return header.correlation_id, header_end
 
 
 @hot
@@ -66,8 +98,8 @@ class ClientSession:
         self.frames = Frames(response_bytes_max, setting="")
         """Splits the received bytes into frames. It is public for a driver that receives directly into its buffer."""
         self._next_correlation_id = 0
-        self._awaited: deque[tuple[int, int, int]] = deque()
-        """Correlation id, API key and version of each request that has no answer yet."""
+        self._awaited: deque[tuple[int, _Exchange]] = deque()
+        """The requests that have no answer yet, each with its correlation id."""
         self._served: dict[int, tuple[int, int]] | None = None
         """The lowest and highest version that the broker serves, by API key; None before the ApiVersions response."""
         self._chosen: dict[int, int] = {}
@@ -152,20 +184,20 @@ class ClientSession:
         """Read one whole frame: the version of the response, and the response. Raises like `receive`."""
         if not self._awaited:
             raise RemoteProtocolError("the broker answered, but nothing was asked")
-        correlation_id, key, version = self._awaited.popleft()
-        header, end = codec(ResponseHeader, response_header_version(key, version)).decode(frame, 0)
-        if header.correlation_id != correlation_id:
+        correlation_id, exchange = self._awaited.popleft()
+        answered_id, end = _read_header(frame, exchange.response_header_version)
+        if answered_id != correlation_id:
             raise RemoteProtocolError(
-                f"the broker answered request {header.correlation_id}, but {correlation_id} was next"
+                f"the broker answered request {answered_id}, but {correlation_id} was next"
             )
-        response = decode_response(APIS[key].response, version, frame[end:])
+        response = decode_response(exchange.response_type, exchange.version, frame[end:])
         if self._served is None and isinstance(response, ApiVersionsResponse):
             self._learn(response)
         elif self._login is not None:
             self._login.answered(response, is_renewal=self._renew_at is not None)
             if self._login.request is None:
                 self._renew_at, self._login = self._login.renew_at, None
-        return version, response
+        return exchange.version, response
 
     @hot
     def _version(self, api: Api) -> int:
@@ -190,12 +222,12 @@ class ClientSession:
     @hot
     def _request(self, body: bytes, api: Api, version: int, *, wants_answer: bool = True) -> bytes:
         name, correlation_id = self._client_id, self._next_correlation_id
-        header = _HEADER.pack(api.key, version, correlation_id, len(name)) + name
-        if request_header_version(api.key, version) >= 2:
-            header += b"\0"  # no tagged fields
-        frame = frame_of(header + body)
+        exchange: _Exchange = _exchange_of(api.key, version)
+        size = _HEADER.size - SIZE.size + len(name) + len(exchange.request_tags) + len(body)
+        header = _HEADER.pack(size, api.key, version, correlation_id, len(name))
+        frame = b"".join([header, name, exchange.request_tags, body])
         if wants_answer:
-            self._awaited.append((correlation_id, api.key, version))
+            self._awaited.append((correlation_id, exchange))
         self._next_correlation_id = (correlation_id + 1) & 0x7FFF_FFFF
         return frame
 

@@ -1,7 +1,7 @@
 """A follower's or consumer's side of `fetch.py`: it encodes the usual Fetch request and decodes the usual response.
 
 The usual messages are those of versions 15 to 18 with no tagged field other than a follower's state. Every other
-message, and anything malformed, is left to the generated codec, which gives the same result. A response is
+message, and anything malformed, is left to the generated codec (`client_codec.py`). A response is
 
     throttle time i32 | error i16 | session id i32 | topics | 00
 
@@ -12,8 +12,6 @@ message, and anything malformed, is left to the generated codec, which gives the
 A compact length is the length plus 1, and 0 for null. The 00 that ends a struct is its empty tagged section.
 """
 
-from struct import error as StructError  # noqa: N812  # an exception by its usual spelling
-
 from rafka.core.api.fetch_request import FetchRequest
 from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse, PartitionData
 from rafka.core.fetch_parts import (
@@ -22,7 +20,6 @@ from rafka.core.fetch_parts import (
     NO_DIVERGING_EPOCH,
     NO_SNAPSHOT_ID,
 )
-from rafka.core.message import Message, decode, encode
 from rafka.core.message.wire import ARRAY_LENGTH_MAX, read_uvarint
 from rafka.core.types import ZERO_UUID, Uuid
 from rafka.net.kafka.fetch_layout import (
@@ -37,22 +34,11 @@ from rafka.net.kafka.fetch_layout import (
 )
 from rafka.speedups import hot
 
-_VERSIONS = frozenset(range(15, 19))
+USUAL_VERSIONS = frozenset(range(15, 19))
 
 
 @hot
-def encode_request(request: Message, version: int) -> bytes:
-    """Encode any request, as `rafka.core.message.encode` does."""
-    if isinstance(request, FetchRequest) and version in _VERSIONS:
-        try:
-            return _usual_request(request) or encode(request, version)
-        except StructError:
-            pass
-    return encode(request, version)
-
-
-@hot
-def _usual_request(request: FetchRequest) -> bytes | None:
+def usual_request(request: FetchRequest) -> bytes | None:
     """Encode a usual request; return None for any other."""
     state = request.replica_state
     is_consumer = state.replica_id == state.replica_epoch == -1
@@ -102,19 +88,7 @@ def _usual_request(request: FetchRequest) -> bytes | None:
 
 
 @hot
-def decode_response(cls: type[Message], version: int, body: memoryview) -> Message:
-    """Decode any response, as `rafka.core.message.decode` does."""
-    response = None
-    if cls is FetchResponse and version in _VERSIONS:
-        try:
-            response = _usual_response(body)
-        except (StructError, IndexError):
-            response = None
-    return decode(cls, version, body) if response is None else response
-
-
-@hot
-def _usual_response(body: memoryview) -> FetchResponse | None:
+def usual_response(body: memoryview) -> FetchResponse | None:
     """Decode a usual response; return None for any other."""
     response = object.__new__(FetchResponse)
     response.throttle_time_ms, response.error_code, response.session_id = RESPONSE_HEAD.unpack_from(body)

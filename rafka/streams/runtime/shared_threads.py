@@ -17,9 +17,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
-from rafka.client.drivers.base import NEVER
 from rafka.client.drivers.system import now
 from rafka.client.drivers.thread import RECEIVE_BYTES
+from rafka.client.network.link import NEVER
 from rafka.core.time_units import MS
 from rafka.core.types import MonoNs
 from rafka.streams.runtime.engine.machine import StreamsEngine

@@ -22,7 +22,7 @@ from rafka.core.errors import LocalProtocolError, RemoteProtocolError
 from rafka.core.message import decode, decode_prefix, encode
 from rafka.core.message.base import replaced
 from rafka.core.types import File, FileSlice, Piece, Uuid
-from rafka.net.kafka import fetch, fetch_client
+from rafka.net.kafka import client_codec, fetch, fetch_client
 from tests.core.message import fill
 
 VERSIONS = st.sampled_from(FetchRequest.VERSIONS)
@@ -258,10 +258,10 @@ def outcome(function, *arguments):
 @pytest.mark.parametrize("counts", [[], [0], [3, 0, 1], [200], [1] * 130])
 def test_a_follower_or_consumer_needs_no_compiled_codec(version, counts):
     request, response = follower_request(version, counts), leader_response(counts)
-    assert fetch_client._usual_request(request) == encode(request, version)
-    assert fetch_client._usual_response(memoryview(encode(response, version))) == response
+    assert fetch_client.usual_request(request) == encode(request, version)
+    assert fetch_client.usual_response(memoryview(encode(response, version))) == response
     request.replica_state = ReplicaState()
-    assert fetch_client._usual_request(request) == encode(request, version)
+    assert fetch_client.usual_request(request) == encode(request, version)
 
 
 @pytest.mark.parametrize("version", FOLLOWER_VERSIONS)
@@ -276,7 +276,7 @@ def test_a_follower_encodes_a_request_with_any_field_changed_as_the_compiled_cod
         for depth, name, value in changes:
             request = follower_request(version, [2])
             setattr((request, request.topics[0], request.topics[0].partitions[1])[depth], name, value)
-            assert outcome(fetch_client.encode_request, request, version) == outcome(encode, request, version)
+            assert outcome(client_codec.encode_request, request, version) == outcome(encode, request, version)
 
 
 @settings(max_examples=300, deadline=None)
@@ -286,4 +286,4 @@ def test_a_follower_decodes_any_response_as_the_compiled_codec_does(version: int
     usual = encode(leader_response(random.choice(([], [1], [3, 0, 2]))), FOLLOWER_VERSIONS[-1])
     for body in (fill.damaged(usual, random), encode(fill.message(FetchResponse, version, random), version)):
         arguments = FetchResponse, version, memoryview(body)
-        assert outcome(fetch_client.decode_response, *arguments) == outcome(decode, *arguments)
+        assert outcome(client_codec.decode_response, *arguments) == outcome(decode, *arguments)

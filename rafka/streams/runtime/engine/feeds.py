@@ -195,7 +195,7 @@ class FeedFetcher(BatchFetcher[PartitionFeed]):
         super().__init__(cluster, max(wait_ms, rest_ms) + grace_ms)
         self.due: MonoNs | None = None
         """When the next feed that is backing off or pausing may be fetched again."""
-        self._buffer_bytes = self._share = buffer_bytes
+        self._buffer_bytes = self._full_bytes = buffer_bytes
         self._wait_ms = wait_ms
         self._rest_ms = rest_ms
         """The wait of a fetch while the engine rests."""
@@ -223,7 +223,8 @@ class FeedFetcher(BatchFetcher[PartitionFeed]):
 
     def tick(self, feeds: Sequence[PartitionFeed], now: Now, *, is_resting: bool = False) -> None:
         """Fetch the feeds that have room. `is_resting` says that only a new record would give the engine work."""
-        self._share = share = min(max(self._buffer_bytes // (2 * len(feeds) or 1), 1), PARTITION_BYTES_MAX)
+        share = min(max(self._buffer_bytes // (2 * len(feeds) or 1), 1), PARTITION_BYTES_MAX)
+        self._full_bytes = share
         for feed in feeds:
             if self._cluster.topology.topic_id(feed.place.topic) != feed.topic_id:
                 feed.break_reason = f"topic {feed.place.topic} was deleted and created again"
@@ -246,9 +247,6 @@ class FeedFetcher(BatchFetcher[PartitionFeed]):
         if len(self._fetches) > in_flight:
             self._paused_until = MonoNs(now.mono + self._interval_ms * MS)
         self.due = min((feed.retry_at for feed in feeds if feed.retry_at > now.mono), default=None)
-
-    def _is_full(self, reader: PartitionFeed) -> bool:
-        return reader.buffered_bytes >= self._share
 
     def _out_of_range(self, reader: PartitionFeed, leader_epoch: int, now: Now) -> None:  # noqa: ARG002
         reader.break_reason = f"{reader.place} has no offset {reader.next_fetch}"
