@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from rafka.client.errors import ClientError, Closed
+from rafka.client.network.link import NEVER
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.network.script_runner import ScriptRunner
 from rafka.client.outputs import ClientOutbox, Output, Pending
@@ -52,6 +53,16 @@ class ApplicationMachine(DrivenMachine, Protocol):
     def renew_identity(self) -> None: ...
     def finish_writes(self) -> Pending[None] | None: ...
     def wind_down(self, now: Now) -> Pending[None] | None: ...
+
+
+@hot
+def earliest_after(ticked_at: MonoNs, deadlines: list[MonoNs | None]) -> MonoNs | None:
+    """Return the next deadline, if any. Work that was due at the last tick is done, or waits for a response."""
+    earliest = NEVER
+    for due in deadlines:
+        if due is not None and ticked_at < due < earliest:
+            earliest = due
+    return None if earliest == NEVER else earliest
 
 
 @hot

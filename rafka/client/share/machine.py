@@ -15,7 +15,7 @@ from rafka.client.consumer.machine import CLOSE_MS
 from rafka.client.errors import ClientError, Closed
 from rafka.client.group.heartbeats import HeartbeatMembership
 from rafka.client.group.protocol import MemberAssignment
-from rafka.client.machine import ClientMachine
+from rafka.client.machine import ClientMachine, earliest_after
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.script import Steps, Until
@@ -52,6 +52,10 @@ class ShareConsumerMachine(ClientMachine):
         self._inbox = ShareInbox(self.out)
         """The fetched `records`, an `error` for the next poll, and an acknowledgement's `failure` for a commit."""
         self._sessions: dict[int, ShareSessionClient] = {}
+        self._by_node: dict[int, dict[tuple[Uuid, int], TopicPartition]] = {}
+        """The partitions to fetch, by leader."""
+        self._by_node_basis: object = None
+        """The version of the metadata, the subscription and the assignment from which `_by_node` was made."""
         self._given: OrderedDict[tuple[str, int, int], LockedRecord] = OrderedDict()
         """The records that the application has and has not acknowledged, roughly in the order of expiry."""
         self._readers: list[Pending[None]] = []
@@ -172,7 +176,7 @@ class ShareConsumerMachine(ClientMachine):
         self._needs_tick = True
         key = record_key(record)
         locked = self._given.get(key)
-        if locked is not None and locked.record == record:
+        if locked is not None and (locked.record is record or locked.record == record):
             del self._given[key]
             if not locked.is_lost(now):  # the broker would refuse the partition's other acknowledgements too
                 if kind is AcknowledgeKind.RENEW:
@@ -289,11 +293,11 @@ class ShareConsumerMachine(ClientMachine):
 
     def _due(self) -> MonoNs | None:
         deadlines = [self._member.deadline(), self._rejoin_at, self._poll_deadline]
-        deadlines += [session.retry_at for session in self._sessions.values()]
-        if len(self._sessions) > 1:
-            deadlines += [session.overdue_at for session in self._sessions.values() if session.is_busy]
-        # Work that was due at the last tick is done, or waits for a response.
-        return min((due for due in deadlines if due is not None and due > self._ticked_at), default=None)
+        for session in self._sessions.values():
+            deadlines.append(session.retry_at)
+            if session.is_busy and len(self._sessions) > 1:
+                deadlines.append(session.overdue_at)
+        return earliest_after(self._ticked_at, deadlines)
 
     def _tick_group(self, now: Now) -> None:
         member = self._member
@@ -329,14 +333,27 @@ class ShareConsumerMachine(ClientMachine):
             self._joining = None
 
     def _fetch(self, now: Now) -> None:
-        by_node: dict[int, dict[tuple[Uuid, int], TopicPartition]] = {}
-        for key, partition in self._member.held.items():
+        basis = self.cluster.topology.version, self._topics, self._member.held
+        if basis != self._by_node_basis:
+            self._group_by_leader()
+        by_node = self._by_node
+        if len(by_node) > 1 and self.sharing.share_acquire_mode == "record_limit":
+            self._fetch_in_turn(by_node, now)
+            return
+        for node, partitions in by_node.items():
+            self._sessions[node].fetch(partitions, self._demand, self.sharing.fetch_max_wait_ms, now)
+
+    def _group_by_leader(self) -> None:
+        """Find the leaders of the assigned partitions, and make a session for each."""
+        topology, held = self.cluster.topology, self._member.held
+        self._by_node, self._by_node_basis = {}, (topology.version, self._topics, dict(held))
+        for key, partition in held.items():
             if partition.topic in self._topics:
-                by_node.setdefault(self.cluster.topology.leader(*partition), {})[key] = partition
-        # A leader of -1 means that the partition has none that is known.
-        if by_node.pop(-1, None):
+                self._by_node.setdefault(topology.leader(*partition), {})[key] = partition
+        if self._by_node.pop(-1, None):  # these partitions have no known leader
             self.cluster.refresh()
-        for node in by_node:
+            self._by_node_basis = None
+        for node in self._by_node:
             if node not in self._sessions:
                 self._sessions[node] = ShareSessionClient(
                     node,
@@ -347,11 +364,6 @@ class ShareConsumerMachine(ClientMachine):
                     self._inbox,
                     self._is_worker,
                 )
-        if len(by_node) > 1 and self.sharing.share_acquire_mode == "record_limit":
-            self._fetch_in_turn(by_node, now)
-            return
-        for node, partitions in by_node.items():
-            self._sessions[node].fetch(partitions, self._demand, self.sharing.fetch_max_wait_ms, now)
 
     def _fetch_in_turn(self, by_node: dict[int, dict[tuple[Uuid, int], TopicPartition]], now: Now) -> None:
         """Fetch from the broker that has waited longest. A fetch waits for records only if no broker had any."""

@@ -206,9 +206,12 @@ class ShareSessionClient:
             return
         self._sent, self._queued = list(self._queued), deque()
         batches = _acknowledgement_batches(self._sent)
-        named = grouped(key for key in partitions if key not in self._partitions or key in batches)
-        removed = grouped(key for key in self._partitions if key not in partitions)
-        self._partitions = dict(partitions)
+        if partitions == self._partitions:
+            named, removed = grouped(batches), {}
+        else:
+            named = grouped(key for key in partitions if key not in self._partitions or key in batches)
+            removed = grouped(key for key in self._partitions if key not in partitions)
+            self._partitions = dict(partitions)
         request = ShareFetchRequest(
             group_id=self.sharing.group_id,
             member_id=self.member_id,
