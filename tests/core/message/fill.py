@@ -7,6 +7,7 @@ from random import Random
 
 import rafka.core.api
 import rafka.core.stored
+from rafka.core.errors import LocalProtocolError, RemoteProtocolError
 from rafka.core.message import Message
 from rafka.core.message.lazy import load
 
@@ -104,3 +105,11 @@ def damaged(data: bytes, random: Random) -> bytes:
             case _:
                 out += out[place:]
     return bytes(out)
+
+
+def outcome(function, *arguments):
+    """The result of a codec's function, or the type of its error."""
+    try:
+        return function(*arguments)
+    except (LocalProtocolError, RemoteProtocolError) as error:
+        return type(error)

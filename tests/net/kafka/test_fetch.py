@@ -24,6 +24,7 @@ from rafka.core.message.base import replaced
 from rafka.core.types import File, FileSlice, Piece, Uuid
 from rafka.net.kafka import client_codec, fetch, fetch_client
 from tests.core.message import fill
+from tests.core.message.fill import outcome
 
 VERSIONS = st.sampled_from(FetchRequest.VERSIONS)
 SEEDS = st.integers(0, 2**32)
@@ -245,13 +246,6 @@ def leader_response(counts: list[int]) -> FetchResponse:
         one.aborted_transactions = None  # the constructor takes None for its default
     topics = [FetchableTopicResponse(topic_id=TOPIC_ID, partitions=partitions[:count]) for count in counts]
     return FetchResponse(throttle_time_ms=1, session_id=77, responses=topics)
-
-
-def outcome(function, *arguments):
-    try:
-        return function(*arguments)
-    except (LocalProtocolError, RemoteProtocolError) as error:
-        return type(error)
 
 
 @pytest.mark.parametrize("version", FOLLOWER_VERSIONS)

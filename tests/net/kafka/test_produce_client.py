@@ -12,8 +12,10 @@ from rafka.core.message import decode, encode
 from rafka.net.kafka import client_codec, produce_client
 from rafka.net.kafka.produce_client import USUAL_VERSION
 from tests.core.message import fill
-from tests.net.kafka.test_fetch import SEEDS, TOPIC_ID, outcome
+from tests.core.message.fill import outcome
 
+TOPIC_ID = bytes(range(16))
+SEEDS = st.integers(0, 2**32)
 VERSIONS = st.sampled_from([USUAL_VERSION, *ProduceRequest.VERSIONS[-3:]])
 
 
