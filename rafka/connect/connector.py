@@ -8,7 +8,7 @@ import logging
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Final
 
 import attrs
 
@@ -18,6 +18,9 @@ from rafka.connect.cluster import ConnectCluster
 from rafka.connect.errors import RetriableError
 from rafka.connect.positions import OffsetLedger, SinkOffset
 from rafka.connect.records import ConnectRecord, SourcePositions
+
+ANY_NAME: Final = "*"
+"""Stands for a part of a record's name that is known only with the record."""
 
 
 @attrs.frozen
@@ -132,6 +135,16 @@ class SourceConnector(ConnectorBase, ABC):
     """Whether the pipeline must have a dead-letter topic, because any stray sender could stop it otherwise."""
     keeps_input: ClassVar[bool] = False
     """Whether a rejected record can be read again at its `place`, so that its dead letter needs no copy."""
+
+    @classmethod
+    def record_names(cls, settings: Any) -> Sequence[str] | None:
+        """Return each `topic` that the records can have, so that a misspelt `only` of a transform is refused.
+
+        "" is for records without one, and * for a part that the data chooses. A database's source returns None
+        if the names are those of the tables that it finds when it connects.
+        """
+        del settings
+        return [ANY_NAME]
 
     def marks_rows(self) -> bool:
         """Whether keyed records get a generation header, so that a batch's `swept_tables` can delete them later."""

@@ -143,14 +143,42 @@ def masking(source, only, earlier=""):
         ('type = "file", path = "users.csv"', "p", "users"),
         (CAPTURE + '["public.users", "shop.orders"]', "users", "public.users"),
         (CAPTURE + '["public.users", "shop.orders"]', "shop.*", "orders"),
-        (CAPTURE + '["*"]', "created_later", "public.users"),
+        ('type = "sqlite", path = "a.db", table = "my users"', "my_users", "users"),
+        ('type = "redis", streams = ["shop:users"]', "shop.users", "shop:users"),
+        ('type = "http", listen = "127.0.0.1:0"', "p", "users"),
     ],
 )
 def test_a_transform_that_is_limited_to_a_name_which_no_record_has_is_refused(source, right, wrong):
     masking(source, [right])
-    masking(source, [wrong], '{ type = "route", topic = "{kind}" }, ')
     with pytest.raises(PipelineError, match=f"transform.only: no record is named {wrong}"):
         masking(source, [right, wrong])
+
+
+TWO_TOPICS = 'type = "topic", topic = ["users", "orders"]'
+
+
+@pytest.mark.parametrize(
+    ("source", "earlier", "right", "wrong"),
+    [
+        (TWO_TOPICS, '{ type = "route", topic = "eu-{topic}", only = "users" },', "eu-users", "users"),
+        (TWO_TOPICS, '{ type = "route", topic = "eu-{topic}", only = "users" },', "orders", "eu-orders"),
+        (TWO_TOPICS, '{ type = "route", topic = "{topic}-{kind}" },', "users-*", "users-vip"),
+        (TWO_TOPICS, '{ type = "python", function = "copy:copy" },', "users", "usres"),
+        (CAPTURE + '["outbox"], format = "outbox"', "", "outbox.event.*", "outbox.event.usre"),
+        ('type = "tests.connect.support:Count", up_to = 1', "", "*", "usres"),
+    ],
+)
+def test_a_mask_is_never_limited_to_a_name_that_cannot_be_confirmed(source, earlier, right, wrong):
+    masking(source, [right], earlier)
+    with pytest.raises(PipelineError, match=rf"transform\.only: .*{wrong}"):
+        masking(source, [wrong], earlier)
+
+
+def test_a_transform_that_hides_nothing_may_be_limited_to_a_name_from_the_data():
+    route = '{ type = "route", topic = "{kind}" }, { type = "set", fields = { a = 1 }, only = "vip" },'
+    (task,) = masking(TWO_TOPICS, ["*"], route).tasks
+    (record,) = task.transformed(ConnectRecord({"kind": "vip", "email": "a@b"}, topic="users"))
+    assert record.value == {"kind": "vip", "email": "***", "a": 1}
 
 
 def test_a_limited_transform_leaves_the_other_topics_alone():

@@ -5,6 +5,7 @@ import signal
 import threading
 from contextlib import contextmanager, suppress
 from itertools import pairwise
+from pathlib import Path
 
 import psycopg
 import pytest
@@ -276,6 +277,22 @@ def test_a_dry_run_leaves_no_slot_and_no_publication(database, tmp_path):
         )
         == []
     )
+
+
+def test_a_mask_for_a_table_that_a_pattern_does_not_find_is_refused(database, broker, tmp_path):
+    table = database.table(count=1)
+    mask = '[[transform]]\ntype = "mask"\nfields = "n"\nonly = '
+    right, wrong = (
+        str(pipeline(database, tmp_path, f'tables = "{table}*"', f'{mask}"{name}"'))
+        for name in (table, table + "s")
+    )
+    assert '"***"' in CliRunner().invoke(command, ["connect", "test", right]).stdout
+    for words in (["validate", "--connect"], ["test"]):
+        refusal = CliRunner().invoke(command, ["connect", *words, wrong])
+        assert f"no record is named {table}s; did you mean {table}?" in refusal.output
+    run = Run(broker, Path(wrong))
+    assert run.process.wait(60) == 1
+    assert f"no record is named {table}s" in run.log
 
 
 def test_the_examples_of_the_manual_work(database, broker, tmp_path):

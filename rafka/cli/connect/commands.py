@@ -98,6 +98,7 @@ def _without_secrets(task: "ConnectTask") -> Iterator[None]:
 def check_connection(task: "ConnectTask", bootstrap: str, warn: Callable[[str], None]) -> None:
     """Try a connector's settings on its system, which stays unchanged. Raises RafkaError."""
     from rafka.connect.connector import ConnectorContext
+    from rafka.connect.pipeline.record_names import check_only_with_tables
     from rafka.connect.worker.policy import closed_afterwards
 
     with _without_secrets(task):
@@ -105,6 +106,7 @@ def check_connection(task: "ConnectTask", bootstrap: str, warn: Callable[[str], 
         connector = task.instantiate(ConnectorContext(task.pipeline, cluster, log=warn, is_dry_run=True))
         with closed_afterwards(connector):
             connector.check()
+            check_only_with_tables(task, connector)
 
 
 def _warn_of_absence(bootstrap: str) -> None:
@@ -334,7 +336,9 @@ def show_outcomes(
     records = (
         sample_records(sample, named_encoding(), task)
         if sample
-        else live_records(task, cluster_at(bootstrap), IDLE_S, lambda line: log(task.scrub(line)))
+        else live_records(
+            pipeline.tasks[0], cluster_at(bootstrap), IDLE_S, lambda line: log(task.scrub(line))
+        )
     )
     connected = pipeline.tasks[0].transforms_connected(cluster_at(bootstrap), is_dry_run=True)
     with _without_secrets(task), connected, closing(records):

@@ -86,6 +86,10 @@ class ListeningSource(SourceConnector):
         self._is_closed = False
         self._listener: ThreadedListener | None = None
 
+    @classmethod
+    def record_names(cls, _settings: object) -> list[str]:
+        return [""]
+
     def check(self) -> None:
         self._tls()
         host = listened_host(self.settings.listen)

@@ -16,6 +16,7 @@ from rafka.connect.cluster import ConnectCluster
 from rafka.connect.connector import ConnectorContext, SourceConnector
 from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.pipeline.fields import ABSENT, field_at
+from rafka.connect.pipeline.record_names import check_only_with_tables
 from rafka.connect.pipeline.transforms import sought_fields
 from rafka.connect.records import ConnectRecord, fields_of, from_json
 from rafka.connect.settings import suggestion
@@ -61,6 +62,7 @@ def live_records(
     source: SourceConnector = task.instantiate(ConnectorContext(task.pipeline, log=log, is_dry_run=True))
     with closed_afterwards(source):
         source.open({})
+        check_only_with_tables(task, source)
         deadline = time.monotonic() + idle_s
         while time.monotonic() < deadline:
             if batch := source.poll(POLL_S):

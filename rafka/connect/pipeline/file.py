@@ -250,7 +250,11 @@ def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTa
     for index, table in enumerate(top.transform):
         with _within("transform", index):
             transforms.append(read_transform(*_type_of(table), reader))
-    check_only(transforms, source, name)
+    names = (
+        source["reads"].topic if "reads" in source else source["connector"].record_names(source["settings"])
+    )
+    if names is not None:
+        check_only(transforms, names, name)
     sink = _end("sink", top.sink, reader)
     if getattr(source.get("connector"), "writes_topics", False):
         if transforms:

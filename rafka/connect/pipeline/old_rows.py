@@ -7,7 +7,6 @@ record. A transform with the setting `old_rows` does neither, and one without it
 
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from fnmatch import fnmatchcase
 from itertools import accumulate
 from typing import Final
 
@@ -66,7 +65,7 @@ def _applies(transform: RecordTransform, record: ConnectRecord) -> bool:
     """Whether the setting `only` lets a transform see a record. A dry run has one more wrapper around it."""
     for layer in (transform, getattr(transform, "transform", None)):
         if isinstance(layer, LimitedTransform):
-            return any(fnmatchcase(record.topic, pattern) for pattern in layer.patterns)
+            return layer.applies_to(record.topic)
     return True
 
 

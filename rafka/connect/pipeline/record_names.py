@@ -1,51 +1,57 @@
-"""Checks the transforms' setting `only` against the names that a source gives its records.
+"""Checks the transforms' setting `only` against the names that records can have.
 
-A name that matches nothing would turn its transform off in silence, and so let a masked field through.
+A name that matches nothing would turn its transform off in silence, and so let a masked field through. Within a
+name, ANY_NAME stands for a part that the data or the user's code chooses. No check can confirm such a part, so a
+transform that hides fields must not depend on one.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from fnmatch import fnmatchcase
-from typing import Any, Final
 
-from rafka.connect.connectors.sql.selection import TableSelection
-from rafka.connect.errors import SettingError
-from rafka.connect.pipeline.transforms import may_change_topics
+from rafka.connect.connector import ANY_NAME, SourceConnector
+from rafka.connect.errors import FatalError, SettingError
+from rafka.connect.pipeline.transforms import hides_fields, names_after
+from rafka.connect.results.table_source import TableSource
 from rafka.connect.settings import suggestion
-from rafka.connect.worker.task import LimitedTransform, RecordTransform
-
-NAMELESS_SOURCES: Final = ("file", "s3", "http", "mllp", "mqtt", "nats", "rabbitmq")
-"""The sources whose records all have the pipeline's name."""
+from rafka.connect.worker.task import ConnectTask, LimitedTransform, RecordTransform
 
 
-def check_only(transforms: Sequence[RecordTransform], source: Mapping[str, Any], pipeline: str) -> None:
-    """Raise SettingError for a pattern that no record can match. `source` has the source's arguments for its task."""
+def check_only(transforms: Sequence[RecordTransform], source_names: Iterable[str], pipeline: str) -> None:
+    """Raise SettingError for a pattern that matches no name. An empty name stands for the pipeline's."""
+    names = [name or pipeline for name in source_names]
     for index, transform in enumerate(transforms):
-        for pattern in transform.patterns if isinstance(transform, LimitedTransform) else ():
-            if advice := _advice(pattern, source, pipeline):
-                raise SettingError(("transform", index, "only"), f"no record is named {pattern}; {advice}")
-        if may_change_topics(transform):
-            return
+        if isinstance(transform, LimitedTransform):
+            for pattern in transform.patterns:
+                if problem := _problem(pattern, names, pipeline, is_hiding=hides_fields(transform.transform)):
+                    raise SettingError(("transform", index, "only"), problem)
+        names = list(dict.fromkeys(later for name in names for later in names_after(transform, name)))
 
 
-def _advice(pattern: str, source: Mapping[str, Any], pipeline: str) -> str:
-    """Return what to write instead of a pattern, or "" if a record may match it."""
-    settings = source.get("settings")
-    selection = getattr(settings, "selection", None)
-    if "reads" in source:
-        return _advice_among(pattern, source["reads"].topic)
-    if source["type_name"] in NAMELESS_SOURCES:
-        advice = "every record of this source has the pipeline's name: remove only from this transform"
-        return "" if fnmatchcase(pipeline, pattern) else advice
-    if not isinstance(selection, TableSelection) or getattr(settings, "format", "") == "outbox":
+def check_only_with_tables(task: ConnectTask, source: object) -> None:
+    """Check `only` against the tables that a connected source has found by patterns. Raises FatalError."""
+    is_limited = any(isinstance(transform, LimitedTransform) for transform in task.transforms)
+    if not (is_limited and isinstance(source, SourceConnector) and isinstance(source, TableSource)):
+        return
+    if source.record_names(source.settings) is None:
+        try:
+            check_only(task.transforms, source.table_keys(), task.pipeline)
+        except SettingError as error:
+            raise FatalError(f"{error} (a table must exist before only can name it)") from None
+
+
+def _problem(pattern: str, names: Collection[str], pipeline: str, *, is_hiding: bool) -> str:
+    """Return what is wrong with a pattern, or ""."""
+    if any(fnmatchcase(name, pattern) for name in names):
         return ""
-    default_prefix = f"{selection.default_schema}."
-    if selection.debezium is None and pattern.startswith(default_prefix):
-        return f"the names of tables in {selection.default_schema} do not begin with {default_prefix}"
-    if any("*" in entry for entry in selection.tables):
-        return ""  # a matching table may be created later
-    labels = (entry.removeprefix(default_prefix) for entry in selection.tables)
-    return _advice_among(pattern, list(map(selection.topic_of, labels)))
-
-
-def _advice_among(pattern: str, names: Collection[str]) -> str:
-    return "" if any(fnmatchcase(name, pattern) for name in names) else suggestion(pattern, names)
+    certain = [name for name in names if ANY_NAME not in name]
+    if len(certain) == len(names):
+        if certain == [pipeline]:
+            return f"no record is named {pattern}; all are named {pipeline}: remove only from this transform"
+        return f"no record is named {pattern}; {suggestion(pattern, certain)[:500]}"
+    if not is_hiding:
+        return ""
+    return (
+        f"{pattern} cannot be checked, since data or code chooses the records' names, and a misspelling would show"
+        " the fields: remove only, put this transform before those that choose names, or give a source of your own"
+        " the method record_names"
+    )

@@ -25,6 +25,7 @@ from rafka.common.formats.datatypes import DataType
 from rafka.common.formats.table_header import PARTIAL_HEADER
 from rafka.common.plugins import plugin_names
 from rafka.connect.catalogue import installed_type, load_object
+from rafka.connect.connector import ANY_NAME
 from rafka.connect.errors import FatalError, RejectedRecord, SettingError
 from rafka.connect.pipeline.encryption import DecryptFields, EncryptFields
 from rafka.connect.pipeline.field_types import TypeChange, new_types, restored, type_change
@@ -588,11 +589,21 @@ def may_merge_topics(transform: RecordTransform) -> bool:
     return isinstance(transform, _Route) and "topic" not in PLACE.findall(transform.topic)
 
 
-def may_change_topics(transform: RecordTransform) -> bool:
-    """Whether a transform may give a record another name."""
+def names_after(transform: RecordTransform, name: str) -> list[str]:
+    """Return the names that a record may have after a transform. Each may contain ANY_NAME, as `name` may."""
     if isinstance(transform, LimitedTransform):
-        return may_change_topics(transform.transform)
-    return isinstance(transform, _Route) or is_code(transform)
+        changed = names_after(transform.transform, name)
+        if transform.applies_to(name):
+            return changed
+        return [name, *changed] if ANY_NAME in name else [name]
+    if isinstance(transform, _Route):
+        return [PLACE.sub(lambda place: name if place[1] == "topic" else ANY_NAME, transform.topic)]
+    return [name, ANY_NAME] if is_code(transform) else [name]
+
+
+def hides_fields(transform: RecordTransform) -> bool:
+    """Whether a transform keeps fields from a pipeline's output."""
+    return isinstance(transform, _Mask | _Select | EncryptFields)
 
 
 def is_reshaping(transform: RecordTransform) -> bool:

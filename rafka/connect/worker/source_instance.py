@@ -16,6 +16,7 @@ from rafka.connect.batches import SourceBatch
 from rafka.connect.connector import ConnectorContext, SourceConnector
 from rafka.connect.errors import RejectedRecord
 from rafka.connect.pipeline.old_rows import TableTransforms, filter_settings
+from rafka.connect.pipeline.record_names import check_only_with_tables
 from rafka.connect.records import ConnectRecord, EncodedRecord
 from rafka.connect.results.table_source import TableSource
 from rafka.connect.runs import ConnectRun, Rejections, runs_of_encoded
@@ -84,6 +85,7 @@ class SourceInstance:
         with closed_afterwards(self._source), closing(self._rebuild):
             with connecting():
                 self._rebuild.open()
+                check_only_with_tables(self._task, self._source)
                 self._generations.read_tables = self._rebuild.read_tables()
                 if self._task.keeps_table and isinstance(self._source, TableSource):
                     TableTransforms(self._task).check_tables(self._source)

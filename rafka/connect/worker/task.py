@@ -74,9 +74,11 @@ class LimitedTransform:
     transform: RecordTransform
     patterns: tuple[str, ...]
 
+    def applies_to(self, topic: str) -> bool:
+        return any(fnmatchcase(topic, pattern) for pattern in self.patterns)
+
     def __call__(self, record: ConnectRecord) -> Iterable[ConnectRecord]:
-        applies = any(fnmatchcase(record.topic, pattern) for pattern in self.patterns)
-        return self.transform(record) if applies else [record]
+        return self.transform(record) if self.applies_to(record.topic) else [record]
 
 
 @attrs.frozen

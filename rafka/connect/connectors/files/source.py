@@ -45,6 +45,10 @@ class FileSource(SourceConnector):
     """An error that the next poll raises, after the files before the faulty one have been committed."""
     _idle_polls = 0
 
+    @classmethod
+    def record_names(cls, _settings: FileSourceSettings) -> list[str]:
+        return [""]
+
     def check(self) -> None:
         self._check(has_read_files=False)
 

@@ -294,6 +294,10 @@ class NatsSource(SourceConnector):
     """How many messages the next fetch asks for. It follows their sizes, up to what the server allows."""
     _fetch_count_max: int
 
+    @classmethod
+    def record_names(cls, _settings: NatsSourceSettings) -> list[str]:
+        return [""]
+
     def check(self) -> None:
         self._link = link = _Link(self.settings)
         link.connect()

@@ -348,6 +348,10 @@ class MqttSource(SourceConnector):
     """How many messages have come since the last quiet time."""
     _last_message_at = 0.0
 
+    @classmethod
+    def record_names(cls, _settings: MqttSourceSettings) -> list[str]:
+        return [""]
+
     @property
     def _session_name(self) -> str:
         return self.settings.client_id or f"rafka-{self.context.pipeline}"

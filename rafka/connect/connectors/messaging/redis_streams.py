@@ -312,6 +312,10 @@ class RedisSource(SourceConnector):
     _inspected_at: float
     """When the streams without new entries were last checked for a deletion or a loss."""
 
+    @classmethod
+    def record_names(cls, settings: RedisSourceSettings) -> list[str]:
+        return list(map(_topic_of, settings.streams))
+
     def check(self) -> None:
         group = f"rafka-{self.context.pipeline}"
         commands = []

@@ -100,6 +100,10 @@ class MysqlSource(SourceConnector):
     _undeclared: Mapping[TableName, MysqlTable]
     """The tables for `take_blank_rows`."""
 
+    @classmethod
+    def record_names(cls, settings: MysqlSourceSettings) -> list[str] | None:
+        return settings.selection.record_names(settings.format)
+
     def marks_rows(self) -> bool:
         return self.settings.deletes_gone_rows
 

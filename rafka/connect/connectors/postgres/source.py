@@ -107,6 +107,10 @@ class PostgresSource(SourceConnector):
     _declared: Mapping[str, Any] | None = None
     """The description of the tables at the last `take_blank_rows`."""
 
+    @classmethod
+    def record_names(cls, settings: PostgresSourceSettings) -> list[str] | None:
+        return settings.selection.record_names(settings.format)
+
     def marks_rows(self) -> bool:
         return self.settings.deletes_gone_rows
 

@@ -122,6 +122,10 @@ class S3Source(SourceConnector):
         """The time of the next listing, or 0 before the first."""
         self._has_checked_parents = False
 
+    @classmethod
+    def record_names(cls, _settings: S3SourceSettings) -> list[str]:
+        return [""]
+
     def check(self) -> None:
         with connector_errors():
             check_bucket(self.settings)

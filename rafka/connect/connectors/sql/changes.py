@@ -24,6 +24,7 @@ ChangeFormat = Literal["rows", "debezium", "outbox"]
 ChangeOp = Literal["r", "c", "u", "d"]
 """Debezium's letter for a row that a snapshot has read, or one created, updated or deleted."""
 TableRow: TypeAlias = dict[str, Any]
+OUTBOX_PREFIX = "outbox.event."
 OUTBOX_COLUMNS = ("aggregatetype", "aggregateid", "payload")
 TEXT = DataType("string")
 NUMBER = DataType("int64")
@@ -200,6 +201,6 @@ class TableRecords(ChangeRecords):
         headers = tuple(
             (name, to_bytes(text_of_field(row[columns[name]]))) for name in ("id", "type") if name in columns
         )
-        topic = f"outbox.event.{topic_of_table(text_of_field(aggregate_type))}"
+        topic = OUTBOX_PREFIX + topic_of_table(text_of_field(aggregate_type))
         key = None if key is None else text_of_field(key)
         return ConnectRecord(payload, key, topic, headers, value_schema=self._value_type, key_schema=TEXT)

@@ -5,8 +5,9 @@ from collections.abc import Container, Iterable, Sequence
 
 import attrs
 
+from rafka.connect.connector import ANY_NAME
 from rafka.connect.connectors.debezium.settings import DebeziumSettings
-from rafka.connect.connectors.sql.changes import topic_of_table
+from rafka.connect.connectors.sql.changes import OUTBOX_PREFIX, ChangeFormat, topic_of_table
 from rafka.connect.connectors.sql.database import OFFSETS_TABLE
 from rafka.connect.errors import FatalError
 from rafka.connect.settings import suggestion
@@ -37,6 +38,14 @@ class TableSelection:
         if self.debezium is None:
             return topic_of_table(label)
         return self.debezium.topic_of(label if "." in label else f"{self.default_schema}.{label}")
+
+    def record_names(self, form: ChangeFormat) -> list[str] | None:
+        """Return each `topic` that records can have, or None if that depends on the tables that exist."""
+        if form == "outbox":
+            return [OUTBOX_PREFIX + ANY_NAME]
+        if any("*" in entry for entry in self.tables):
+            return None
+        return [self.topic_of(entry.removeprefix(f"{self.default_schema}.")) for entry in self.tables]
 
     def _entry_matches(self, entry: str, schema: str, name: str) -> bool:
         if "*" not in entry:

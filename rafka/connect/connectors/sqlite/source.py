@@ -100,6 +100,10 @@ class SqliteSource(SourceConnector):
     _read_version: int | None
     """The database's data_version when it last had nothing more to read."""
 
+    @classmethod
+    def record_names(cls, settings: SqliteSourceSettings) -> list[str]:
+        return [topic_of_table(settings.table)]
+
     @contextmanager
     def _connection(self) -> Iterator[SqliteDatabase]:
         try:

@@ -152,6 +152,10 @@ class RabbitSource(SourceConnector):
     _reader: _QueueReader | _StreamReader
     """Set by `open`."""
 
+    @classmethod
+    def record_names(cls, _settings: RabbitSourceSettings) -> list[str]:
+        return [""]
+
     def check(self) -> None:
         self._link = link = RabbitLink(self.settings)
         link.connect()
