@@ -6,16 +6,23 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from rafka.cli.network import absence
 from rafka.cli.network.absence import is_absent, watching_for_absence
+from rafka.client.settings import addresses_of
 from rafka.common.hosting.ports import steady_port
 from tests.cli.process import Background, Running, rafka, until
 
 
-def test_a_cluster_is_there_while_any_of_its_brokers_is():
+def test_a_cluster_is_there_while_any_of_its_brokers_is(rafka_broker):
     bootstrap = f"127.0.0.1:{steady_port()}"
-    with socket.create_server(("127.0.0.1", 0)) as other_broker:
-        assert not is_absent(bootstrap, [other_broker.getsockname()])
+    assert not is_absent(bootstrap, addresses_of(rafka_broker.bootstrap))
     assert is_absent(bootstrap, [])
+
+
+def test_a_frozen_broker_is_absent_although_its_kernel_accepts_connections(monkeypatch):
+    monkeypatch.setattr(absence, "ANSWER_S", 0.1)
+    with socket.create_server(("127.0.0.1", 0)) as frozen:
+        assert is_absent(f"127.0.0.1:{frozen.getsockname()[1]}", [])
 
 
 def test_a_proxy_that_hangs_up_is_no_broker():
@@ -24,12 +31,10 @@ def test_a_proxy_that_hangs_up_is_no_broker():
         assert is_absent(f"127.0.0.1:{proxy.getsockname()[1]}", [])
 
 
-def test_a_stop_does_not_wait_for_ever_for_a_broker_that_accepts_connections_but_is_frozen():
+def test_a_stop_does_not_wait_for_ever_for_a_cluster_that_responds(rafka_broker):
     has_given_up = threading.Event()
-    with socket.create_server(("127.0.0.1", 0)) as frozen:
-        bootstrap = f"127.0.0.1:{frozen.getsockname()[1]}"
-        with watching_for_absence(bootstrap, list, lambda: True, has_given_up.set, patience_s=0):
-            assert has_given_up.wait(60)
+    with watching_for_absence(rafka_broker.bootstrap, list, lambda: True, has_given_up.set, patience_s=0):
+        assert has_given_up.wait(60)
 
 
 @pytest.mark.long

@@ -9,6 +9,7 @@ from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from itertools import islice, zip_longest
 from pathlib import Path
+from threading import Event
 from typing import TYPE_CHECKING
 
 import click
@@ -146,8 +147,11 @@ def supervise(
             )
         stack.enter_context(supervisor.counting_signals())
 
+        has_given_up = Event()
+
         def give_up() -> None:
-            log("no broker can be reached, so the connectors end at once")
+            log("no broker can be reached in time, so the connectors end at once")
+            has_given_up.set()
             supervisor.stop_requests += 1
 
         with ExitStack() as reporters:
@@ -161,7 +165,9 @@ def supervise(
                 cluster.bootstrap, lambda: publisher.brokers, lambda: supervisor.stop_requests > 0, give_up
             ):
                 supervisor.run()
-            if supervisor.stop_requests and is_absent(cluster.bootstrap, publisher.brokers):
+            if has_given_up.is_set() or (
+                supervisor.stop_requests and is_absent(cluster.bootstrap, publisher.brokers)
+            ):
                 log("no broker can be reached, so the last status is not reported")
                 reporters.pop_all()  # their last reports would only time out, and their threads end with the process
 

@@ -9,7 +9,6 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from math import inf
 from queue import SimpleQueue
 
 from rafka.client.settings import addresses_of
@@ -19,16 +18,26 @@ LOOK_S = 0.5
 CONNECT_S = 2.0
 HANG_UP_S = 0.1
 """A proxy without a broker behind it, such as Docker's, accepts a connection and closes it within this time."""
+ANSWER_S = 3.0
+"""A broker that takes longer to notice the end of a connection counts as frozen."""
+STOP_S = 20.0
+"""The longest that a stop waits for a cluster whose brokers respond, but cannot commit."""
 
 
-def _accepts_connections(address: tuple[str, int]) -> bool:
-    """The kernel accepts a connection even for a broker that is busy, so a slow cluster does not count as gone."""
+def _responds(address: tuple[str, int]) -> bool:
+    """Whether a process serves an address. The kernel alone accepts connections, even for a frozen process.
+
+    A broker waits for a first request, and hangs up once the client has. This needs neither TLS nor a login.
+    """
     with suppress(OSError, UnicodeError), socket.create_connection(address, CONNECT_S) as connection:
         connection.settimeout(HANG_UP_S)
-        try:
+        with suppress(TimeoutError):
             return bool(connection.recv(1))
-        except TimeoutError:  # a broker waits for the first request
-            return True
+        connection.shutdown(socket.SHUT_WR)
+        connection.settimeout(ANSWER_S)
+        with suppress(ConnectionResetError):
+            connection.recv(1)
+        return True
     return False
 
 
@@ -37,7 +46,7 @@ def is_absent(bootstrap: str, known_brokers: Iterable[tuple[str, int]]) -> bool:
     addresses = {*addresses_of(bootstrap), *known_brokers}
     answers: SimpleQueue[bool] = SimpleQueue()
     for address in addresses:
-        threading.Thread(target=lambda at=address: answers.put(_accepts_connections(at)), daemon=True).start()
+        threading.Thread(target=lambda at=address: answers.put(_responds(at)), daemon=True).start()
     return not any(answers.get() for _ in addresses)
 
 
@@ -47,11 +56,11 @@ def watching_for_absence(
     known_brokers: Callable[[], Iterable[tuple[str, int]]],
     is_stopping: Callable[[], bool],
     give_up: Callable[[], None],
-    patience_s: float = inf,
+    patience_s: float = STOP_S,
 ) -> Iterator[None]:
     """During the block, call `give_up` in another thread if the command is stopping and no broker can be reached.
 
-    It is also called once the stop has taken `patience_s`, since a frozen broker still accepts connections.
+    It is also called once the stop has taken `patience_s`, as in a cluster that has lost its quorum.
     """
     has_ended = threading.Event()
 
