@@ -8,6 +8,7 @@ from datetime import UTC, date, datetime
 from decimal import Decimal
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from itertools import count
+from types import SimpleNamespace
 from uuid import UUID
 
 import duckdb
@@ -25,8 +26,9 @@ from rafka.connect.connectors.s3.arrow import arrow_writing, parquet_rows
 from rafka.connect.connectors.s3.manifest import PartitionManifest
 from rafka.connect.connectors.s3.parquet import parquet_file, typed_cells
 from rafka.connect.connectors.s3.sink import S3Sink
-from rafka.connect.connectors.s3.source import S3Source
+from rafka.connect.connectors.s3.source import S3Source, S3SourceSettings
 from rafka.connect.testing import SinkHarness, SourceHarness, check_sink, check_sink_topics, check_source
+from rafka.objects.errors import ObjectStoreRefusal
 from tests.connect.bridges.buckets import objects, rows, table
 from tests.connect.bridges.servers import store_of
 from tests.connect.services import MARKS, wait_until
@@ -363,7 +365,7 @@ def test_new_and_replaced_objects_are_read_and_damaged_ones_set_aside(bucket):
     ["_delta_log/00000000000000000000.json", "metadata/00001-a.metadata.json", ".hoodie/hoodie.properties"],
 )
 def test_the_folder_of_a_table_is_refused_since_it_keeps_removed_rows(bucket, metadata):
-    for name in (f"accounts/{metadata}", "accounts/data/old.jsonl", "accounts-export/all.jsonl"):
+    for name in (f"accounts/{metadata}", "accounts/data/old.parquet", "accounts-export/all.jsonl"):
         store_of(bucket).put(name, b"1")
     with pytest.raises(FatalError, match="accounts/ holds a table"):
         SourceHarness(S3Source, bucket).read(1)
@@ -371,6 +373,32 @@ def test_the_folder_of_a_table_is_refused_since_it_keeps_removed_rows(bucket, me
         SourceHarness(S3Source, bucket | {"prefix": f"{bucket['prefix']}/accounts/data"}).read(1)
     for selection in ({"match": "accounts-export/*"}, {"prefix": f"{bucket['prefix']}/accounts-export"}):
         assert len(SourceHarness(S3Source, bucket | selection).read(1)) == 1
+
+
+@pytest.mark.parametrize("folder", ["data", "day=1"])
+def test_keys_that_cannot_rule_out_a_table_above_the_prefix_are_refused(bucket, monkeypatch, folder):
+    for name in (folder, "export"):
+        store_of(bucket).put(f"{name}/a.parquet", b"damaged")
+    real_store = S3SourceSettings.store
+
+    def forbidden(*_, **__):
+        raise ObjectStoreRefusal("access denied")
+
+    def limited_store(settings):
+        return real_store(settings) if settings.prefix else SimpleNamespace(list=forbidden)
+
+    def reads(name, **more):
+        harness = SourceHarness(
+            S3Source, bucket | {"prefix": f"{bucket['prefix']}/{name}", "follow": False} | more
+        )
+        harness.read()
+        return len(harness.dead_letters) == 1
+
+    monkeypatch.setattr(S3SourceSettings, "store", limited_store)
+    with pytest.raises(FatalError, match=f"{folder}/ may be a part of a table"):
+        reads(folder)
+    assert reads(folder, outside_table=True)
+    assert reads("export")
 
 
 @pytest.mark.parametrize("selection", [{"prefix": "/2026-05"}, {"match": "*.csv"}])

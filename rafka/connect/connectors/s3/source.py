@@ -8,7 +8,6 @@ import re
 import time
 from collections import deque
 from collections.abc import Generator, Iterator
-from contextlib import suppress
 from datetime import timedelta
 from fnmatch import fnmatchcase
 from itertools import islice
@@ -44,6 +43,12 @@ from rafka.connect.connectors.files.reader import (
 )
 from rafka.connect.connectors.s3.arrow import parquet_rows
 from rafka.connect.connectors.s3.errors import connector_errors
+from rafka.connect.connectors.s3.table_folders import (
+    folder_of_prefix,
+    refuse_table_files,
+    table_of_metadata,
+    tables_above,
+)
 from rafka.objects.bucket import BucketSettings, check_bucket
 
 BATCH_RECORDS = 5000
@@ -57,12 +62,6 @@ SINKS_FILE = re.compile(r"[^+]+\+[^+]+\+\d+\+\d{20}\b")
 
 ObjectEntry = tuple[ConnectRecord, str, int]
 """A record, the reason to reject it ("" if there is none), and its approximate size in bytes."""
-
-
-_METADATA_FOLDERS = ("_delta_log", ".hoodie", "metadata")
-_TABLE_METADATA = re.compile(
-    r"(?P<folder>.*/)?(?:(?:_delta_log|\.hoodie)/.*|metadata/[^/]*(?:\.metadata\.json(?:\.gz)?|-m\d+\.avro))"
-)
 
 
 @attrs.frozen(kw_only=True)
@@ -84,6 +83,8 @@ class S3SourceSettings(BucketSettings):
     """CSV: as for the source `file`."""
     folder_columns: bool = True
     """Whether folders such as year=2024/ give a field to the rows below them."""
+    outside_table: bool = False
+    """Says that the prefix is not within a table's folder, if the keys may not list the folders above it."""
     follow: bool = True
     """Whether to wait for more objects, instead of ending."""
     every: timedelta = timedelta(seconds=30)
@@ -120,7 +121,8 @@ class S3Source(SourceConnector):
         """The rest of that first object, or None before it is downloaded."""
         self._listing_due = 0.0
         """The time of the next listing, or 0 before the first."""
-        self._has_checked_parents = False
+        self._tables_above: set[str] | None = None
+        """The folders of the tables that contain the prefix, once they have been looked for."""
 
     @classmethod
     def record_names(cls, _settings: S3SourceSettings) -> list[str]:
@@ -187,23 +189,28 @@ class S3Source(SourceConnector):
         has_matches = False
         gone = set(self._positions)
         unread = []
-        table_folders = set()
+        root = folder_of_prefix(self.settings)
+        tables = set()
         for listed in (listed for page in self._store.list(chunk_size=1000) for listed in page):
             path = listed["path"]
             position = self._positions.get(listed["path"], {})
             gone.discard(path)
-            if metadata := _TABLE_METADATA.fullmatch(path):
-                table_folders.add(metadata["folder"] or "")
+            if (table := table_of_metadata(root + path)) is not None:
+                tables.add(table)
             if _is_hidden(path) or not fnmatchcase(path, self.settings.match):
                 continue
             has_matches = True
             is_read = position.get("done") and position["tag"] == listed["e_tag"]
             if listed["size"] and not is_read:
                 unread.append(listed)
-        for listed in unread if table_folders else ():
-            _refuse_table_file(listed["path"], table_folders)
-        if unread and not self._has_checked_parents:
-            self._check_parents()
+        # Of the formats that the source reads, a table's data files can only have Parquet.
+        if self._tables_above is None and any(
+            self._format_of(listed["path"]) == "parquet" for listed in unread
+        ):
+            self._tables_above = set() if self.settings.outside_table else tables_above(self.settings)
+        refuse_table_files(
+            (root + listed["path"] for listed in unread), tables.union(self._tables_above or ())
+        )
         self._unread = deque(sorted(unread, key=lambda listed: listed["path"]))
         for path in gone:
             if not (position := self._positions.pop(path))["done"]:
@@ -212,21 +219,9 @@ class S3Source(SourceConnector):
                 )
         return gone, has_matches
 
-    def _check_parents(self) -> None:
-        """Raise FatalError if the prefix is inside a table's folder, as a partition or Iceberg's data/ is."""
-        bucket = attrs.evolve(self.settings, prefix="").store()
-        parts = self.settings.prefix.strip("/").split("/")
-        for depth, part in enumerate(filter(None, parts)):
-            parent = "".join(f"{name}/" for name in parts[:depth])
-            for folder in () if part in _METADATA_FOLDERS else _METADATA_FOLDERS:
-                first_page: Any = ()
-                with suppress(FatalError), connector_errors():  # the keys may be limited to the prefix
-                    first_page = next(iter(bucket.list(parent + folder, chunk_size=1000)), ())
-                for listed in first_page:
-                    metadata = _TABLE_METADATA.fullmatch(listed["path"])
-                    if metadata and (metadata["folder"] or "") == parent:
-                        raise _table_error(parent or "at the top of the bucket")
-        self._has_checked_parents = True
+    def _format_of(self, path: str) -> FileFormat | Literal["parquet"] | None:
+        suffix = suffix_of(path)
+        return self.settings.format or ("parquet" if suffix == ".parquet" else FORMATS.get(suffix))
 
     def _read(self, path: str, tag: str) -> SourceBatch:
         """Return the next batch of an object, resuming at its stored position if its ETag `tag` is unchanged."""
@@ -261,8 +256,7 @@ class S3Source(SourceConnector):
 
     def _entries_of(self, path: str, tag: str) -> Generator[ObjectEntry, None, None]:
         """Download an object, and yield its entries. Raises RejectedRecord where the rest cannot be read."""
-        suffix = suffix_of(path)
-        file_format = self.settings.format or ("parquet" if suffix == ".parquet" else FORMATS.get(suffix))
+        file_format = self._format_of(path)
         if file_format is None:
             raise RejectedRecord("its extension names no format: set format, or match")
         columns = _folder_columns(path) if self.settings.folder_columns and file_format != "lines" else {}
@@ -334,20 +328,6 @@ class S3Source(SourceConnector):
 
 def _is_hidden(path: str) -> bool:
     return any(part[:1] in "_." for part in path.split("/"))
-
-
-def _refuse_table_file(path: str, table_folders: set[str]) -> None:
-    """Raise FatalError if an object is in a table's folder, where only the metadata says which files still count."""
-    folders = ["", *(path[: slash.end()] for slash in re.finditer("/", path))]
-    for folder in table_folders.intersection(folders):
-        raise _table_error(folder or "at the prefix")
-
-
-def _table_error(folder: str) -> FatalError:
-    return FatalError(
-        f"the folder {folder} holds a table of Delta Lake, Iceberg or Hudi, whose files include removed rows:"
-        " export the table to plain files, or leave the folder out with prefix or match"
-    )
 
 
 def _skip(entries: Iterator[ObjectEntry], count: int, path: str) -> None:
