@@ -62,6 +62,7 @@ def test_the_report_names_what_stays_behind_also_without_the_source(operators, t
     assert (
         "user other: cannot log in here" in west("mirror", "check", "dr", *login, "--strict", code=1).stdout
     )
+    until(lambda: west.json("mirror", "describe", "dr")["point_age_seconds"] is not None, "there is a point")
     alone = outcomes(west.json("mirror", "failover", "dr", "--dry-run"))
     assert (alone["group", "billing"], alone["acl", "*"]) == ("repeats", "stays behind")
     assert west.json("mirror", "list")[0]["state"] == "mirroring"

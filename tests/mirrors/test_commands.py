@@ -31,6 +31,7 @@ def test_a_consumer_goes_on_across_a_failover_and_back(operators, tmp_path):
         lambda: west.json("mirror", "describe", "dr")["partitions"][0]["end"] == 3,
         "the records have followed",
     )
+    until(lambda: west.json("mirror", "describe", "dr")["point_age_seconds"] is not None, "there is a point")
     assert west.json("mirror", "verify", "dr", "--from-config", login)[0]["end"] == 3
     assert "--from-config" in west("mirror", "verify", "dr", code=2).stderr
     assert "paused" in west("mirror", "pause", "dr").stdout

@@ -2,7 +2,11 @@
 
 import pytest
 
-from rafka.admin.mirrors.consistent import fail_over_consistently, may_lack_results, return_groups_to_point
+from rafka.admin.mirrors.consistent import (
+    fail_over_consistently,
+    fail_over_with_groups,
+    return_groups_to_point,
+)
 from rafka.admin.mirrors.failover import fail_over, promote
 from rafka.client.errors import ClientError
 from rafka.core.api.cut_logs_response import CutLogsResponse
@@ -92,7 +96,6 @@ def test_groups_that_return_to_the_point_repeat_their_later_work_and_all_records
     west.world.pass_time(2500)
     cut(east, west)
     west.world.pass_time(6000)
-    assert (may_lack_results(west.status(), ()), may_lack_results(west.status(), ["t"])) == (True, False)
     assert west.drive(return_groups_to_point("m")) == ["g", "workers"]
     west.drive(fail_over("m"))
     assert west.admin("group_offsets", "g") == {FIRST: finished_at_point}
@@ -102,14 +105,11 @@ def test_groups_that_return_to_the_point_repeat_their_later_work_and_all_records
 
 def fail_over_by_default(site):
     """Do what the command does for topics without transactions."""
-    if may_lack_results(site.status(), ()):
-        site.drive(return_groups_to_point("m"))
-    site.drive(fail_over("m"))
+    site.drive(fail_over_with_groups("m"))
 
 
-def test_a_failover_repeats_the_jobs_whose_results_a_throttled_mirror_has_not_seen_yet():
-    east, west = queue(*sites(1, 1))
-    stored_point(east, west)
+def with_missing_results(east, west):
+    """Let the groups finish all jobs, and cut the link when only their offsets have been copied."""
     act(west, MirrorAction.ALTER, bytes_per_second="1024")
     east.write("results", bytes(50_000))  # uses up the mirror's rate
     west.has("results", 1)
@@ -118,8 +118,36 @@ def test_a_failover_repeats_the_jobs_whose_results_a_throttled_mirror_has_not_se
     assert west.admin("group_offsets", "g") == {FIRST: len(JOBS)}
     assert len(west.values("results")) == 1
     cut(east, west)
-    fail_over_by_default(west)
+
+
+@pytest.mark.parametrize("topics", [(), ["t", "results"]], ids=["all topics", "some topics"])
+def test_a_failover_repeats_the_jobs_whose_results_a_throttled_mirror_has_not_seen_yet(topics):
+    east, west = queue(*sites(1, 1))
+    stored_point(east, west)
+    with_missing_results(east, west)
+    west.drive(fail_over_with_groups("m", topics))
     assert (work(west), west.admin("group_offsets", "g")) == (JOBS, {FIRST: 0})
+    assert west.status().state == ("mirroring" if topics else "stopped")
+
+
+def test_a_failover_of_one_topic_leaves_the_offsets_in_the_others():
+    east, west = queue(*sites(1, 1))
+    stored_point(east, west)
+    with_missing_results(east, west)
+    west.drive(fail_over_with_groups("m", ["results"]))
+    assert west.admin("group_offsets", "g") == {FIRST: len(JOBS)}
+
+
+def test_a_failover_without_a_point_is_refused_where_a_group_could_skip_work():
+    east, west = queue(*sites(1, 1))
+    stored_point(east, west)
+    act(west, MirrorAction.ALTER, consistent_interval_ms="0")
+    with_missing_results(east, west)
+    with pytest.raises(ClientError, match=r"the group g may skip work.*--newest"):
+        west.drive(fail_over_with_groups("m"))
+    assert west.status().state == "mirroring"
+    (stopped,), moved = west.drive(fail_over_with_groups("m", ["results"]))
+    assert (stopped.state, moved) == ("stopped", [])
 
 
 @pytest.mark.parametrize("move", [fail_over_by_default, lambda site: site.drive(fail_over("m"))])

@@ -45,7 +45,7 @@ from rafka.client.reports.groups import SHARE
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
 from rafka.core.config.setting import INT64_MAX
 from rafka.core.config.topic import MIRRORING
-from rafka.core.metadata.mirrors.model import Mirror, MirrorAction, MirrorFact
+from rafka.core.metadata.mirrors.model import PAUSED, Mirror, MirrorAction, MirrorFact
 from rafka.core.metadata.mirrors.points import PointRange
 from rafka.core.record.compression import Codecs
 from rafka.core.tenant.names import prefix_of
@@ -135,20 +135,56 @@ def may_lack_results(status: MirrorStatus, names: Sequence[str]) -> bool:
     Offsets and records are copied separately, so a copied offset may be past an input whose result is not here. A
     lag of 0 does not rule that out, since it is as old as the last fetch. Only the point's offsets are proven safe.
     """
-    is_whole = len(chosen(status, names, MIRRORING)) == len(chosen(status, (), MIRRORING))
-    return status.point_ms >= 0 and is_whole and bool(status.followed)
+    return bool(chosen(status, names, MIRRORING))
 
 
-def return_groups_to_point(name: str) -> MirrorProcedure[list[str]]:
-    """Pause a mirror, and lower the offsets that it has copied to those of its point. Return the changed groups."""
-    revision = yield from at(TARGET, alter_mirror, name, MirrorAction.PAUSE)
-    status = yield from status_of(name, revision=revision, with_point_offsets=True)
+def need_safe_offsets(status: MirrorStatus, names: Sequence[str]) -> MirrorProcedure[None]:
+    """Raise ClientError if a group has copied offsets in these topics, and there is no point to go back to."""
+    if status.point_ms >= 0:
+        return
+    topics = {topic.name for topic in chosen(status, names, MIRRORING)}
+    selection = Mirror(status.name, status.settings).groups
+    for group_id, group in sorted((yield from at(TARGET, group_progress)).items()):
+        is_copied = group.is_hidden or any(partition.topic in topics for partition in group.placed)
+        if is_copied and selection.selects(group_id) and not group.has_members:
+            raise ClientError(
+                f"the group {group_id} may skip work whose results were not copied, and the mirror {status.name} has"
+                f" no consistent point to move it back to ({why_no_point(status)}): fail over with --newest, and"
+                " then move such groups back with `rafka group reset-offsets`"
+            )
+
+
+def return_groups_to_point(name: str, names: Sequence[str] = ()) -> MirrorProcedure[list[str]]:
+    """Lower the offsets that a mirror has copied in these topics (all, without names) to those of its point.
+
+    The mirror is paused for that. Return the changed groups. Raises ClientError if one needs a point that is missing.
+    """
+    status = yield from status_of(name)
+    if status.point_ms >= 0:
+        revision = yield from at(TARGET, alter_mirror, name, MirrorAction.PAUSE)
+        status = yield from status_of(name, revision=revision, with_point_offsets=True)
     if status.point_ms < 0:
+        yield from need_safe_offsets(status, names)
         return []
     with _explaining_the_pause():
-        names = [topic.name for topic in chosen(status, (), MIRRORING)]
-        log_starts = yield from at(TARGET, offsets_of, names, EARLIEST)
-        return (yield from _PointGroups(status, _ranges(status)).lower_copied(log_starts))
+        topics = {topic.name for topic in chosen(status, names, MIRRORING)}
+        ranges = {
+            partition: offsets for partition, offsets in _ranges(status).items() if partition.topic in topics
+        }
+        log_starts = yield from at(TARGET, offsets_of, sorted(topics), EARLIEST)
+        return (yield from _PointGroups(status, ranges).lower_copied(log_starts))
+
+
+def fail_over_with_groups(
+    name: str, names: Sequence[str] = (), *, is_drill: bool = False, allows_loss: bool = False
+) -> MirrorProcedure[tuple[list[MirrorTopicStatus], list[str]]]:
+    """Fail topics over with their newest records, and their groups at the point. Return them and the moved groups."""
+    before = yield from status_of(name)
+    moved = (yield from return_groups_to_point(name, names)) if may_lack_results(before, names) else []
+    stopped = yield from fail_over(name, names, is_drill=is_drill, allows_loss=allows_loss)
+    if before.state == MIRRORING and (yield from status_of(name)).state == PAUSED:
+        yield from at(TARGET, alter_mirror, name, MirrorAction.RESUME)  # the other topics go on
+    return stopped, moved
 
 
 @contextmanager

@@ -17,9 +17,10 @@ from rafka.admin.mirrors import failover as moves
 from rafka.admin.mirrors import omissions, rewind
 from rafka.admin.mirrors.consistent import (
     fail_over_consistently,
+    fail_over_with_groups,
     may_lack_results,
+    need_safe_offsets,
     needs_point,
-    return_groups_to_point,
 )
 from rafka.admin.mirrors.findings import FOLLOWS
 from rafka.admin.mirrors.inventory import ItemKind
@@ -82,7 +83,13 @@ from rafka.core.config.remote.mirror import (
 )
 from rafka.core.config.setting import entries
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.mirrors.model import SCHEMAS_LEFT_OUT, UNREVERSED, MirrorAction, recopy_refusal
+from rafka.core.metadata.mirrors.model import (
+    PAUSED,
+    SCHEMAS_LEFT_OUT,
+    UNREVERSED,
+    MirrorAction,
+    recopy_refusal,
+)
 from rafka.core.regex.pattern import Pattern
 from rafka.core.shape import evolve
 from rafka.net.compression import Compression
@@ -518,7 +525,8 @@ def failover(  # noqa: PLR0913 – one for each option
     """Stop the mirror NAME, abort the transactions that are open in its topics, and make them writable.
 
     If the topics have transactions and the mirror has a consistent point, they first go back to that point, and the
-    later records are saved in TOPIC.unmirrored. Otherwise only the groups go back.
+    later records are saved in TOPIC.unmirrored. Otherwise only the groups go back. Without a point, groups whose
+    offsets were copied need --newest.
 
     Records that were not copied yet stay at the source, until you run `rafka mirror reverse` there, which saves them.
     """
@@ -541,7 +549,9 @@ def failover(  # noqa: PLR0913 – one for each option
                 raise RafkaError(recopy_refusal(str(partition), end))
         if dry_run:
             findings = move_findings(clusters, before, topics, waits=False)
-            if consistent or moves_groups:
+            if moves_groups:
+                clusters.run(need_safe_offsets(before, topics), timeout)
+            if consistent or (moves_groups and before.point_ms >= 0):
                 findings.append(point_finding(before, int(time.time() * 1000), keeps_records=moves_groups))
             show_findings(name, findings, as_json=as_json, is_dry_run=True)
             return
@@ -550,10 +560,11 @@ def failover(  # noqa: PLR0913 – one for each option
             done = clusters.run(procedure, timeout)
             stopped, report = done.topics, consistent_report(done, int(time.time() * 1000))
         else:
-            moved = clusters.run(return_groups_to_point(name), timeout) if moves_groups else []
-            stopped = clusters.run(
-                moves.fail_over(name, topics, is_drill=drill, allows_loss=allow_loss), timeout
-            )
+            choices = {"is_drill": drill, "allows_loss": allow_loss}
+            if newest:
+                stopped, moved = clusters.run(moves.fail_over(name, topics, **choices), timeout), list[str]()
+            else:
+                stopped, moved = clusters.run(fail_over_with_groups(name, topics, **choices), timeout)
             # The look-ups come last, because the failover does not need them.
             report = plain_report(clusters, before, stopped).joined(moved_groups_report(moved))
         programs = programs_at(clusters, before, topics, with_source=False)
@@ -573,6 +584,8 @@ def failover(  # noqa: PLR0913 – one for each option
             click.echo(printable(line))
         show_programs(programs)
     warn(report.warnings)
+    if topics and before.state == PAUSED:
+        warn([f"the mirror's other topics are still paused: `rafka mirror resume {name}` continues them"])
     warn_of_uncopied_kinds(findings)
 
 
