@@ -5,8 +5,9 @@ the field's text. Null fields are left out, and a number equals the string with 
 """
 
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from decimal import Decimal
+from itertools import repeat
 from typing import Any, Final
 
 import attrs
@@ -21,6 +22,12 @@ def flattened(document: object) -> FlatDocument:
     if isinstance(document, dict) and document.keys() == {"schema", "payload"}:  # Kafka Connect's envelope
         document = document["payload"]
     return frozenset(_fields(document, ()))
+
+
+def flattened_columns(columns: Mapping[DocumentPath, Sequence[str]]) -> Iterator[FlatDocument]:
+    """Return documents that all have the same fields, from the texts of each field."""
+    fields = (zip(repeat(path), texts) for path, texts in columns.items())
+    return map(frozenset, zip(*fields, strict=True))
 
 
 def _fields(content: object, path: DocumentPath) -> Iterator[tuple[DocumentPath, str]]:
@@ -117,6 +124,22 @@ class DocumentIndex:
         self._wanted_fields = {field for document in self._positions for field in document}
         self._single_values = {
             text for document in self._positions if len(document) == 1 for _, text in document
+        }
+        self._texts = {text for _, text in self._wanted_fields}
+
+    def candidates(self, columns: Collection[Sequence[str]], count: int) -> set[int]:
+        """Return the indices of those of `count` documents that may equal or resemble a wanted one.
+
+        `columns` has the texts of each of their fields.
+        """
+        if frozenset() in self._positions:  # a wanted key has only defaults
+            return set(range(count))
+        return {
+            index
+            for texts in columns
+            if not self._texts.isdisjoint(texts)
+            for index, text in enumerate(texts)
+            if text in self._texts
         }
 
     def positions_of(self, document: FlatDocument) -> list[int]:

@@ -10,20 +10,35 @@ schema's rules. The *position* of a wanted key is its index in the user's list.
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, NamedTuple
+from itertools import chain
+from operator import itemgetter
+from string import whitespace
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 from uuid import UUID
 
-from rafka.admin.erasure.documents import DocumentIndex, FlatDocument, SchemaRules, flattened
+import msgspec
+
+from rafka.admin.erasure.documents import (
+    DocumentIndex,
+    DocumentPath,
+    FlatDocument,
+    SchemaRules,
+    flattened,
+    flattened_columns,
+)
 from rafka.common.formats.strict_json import load_json
 from rafka.core.errors import RafkaError
-from rafka.core.record.reader import Headers
+from rafka.core.record.reader import Headers, RecordRow
 from rafka.core.record.schema_id import schema_id_of
-from rafka.serdes.schemas.wire import SchemaData, schema_data
+from rafka.serdes.schemas.wire import ID_HEADERS, SchemaData, schema_data
 
 if TYPE_CHECKING:
     from rafka.admin.erasure.registry import KeyRegistry
 
 _LONG_BYTES: Final = 8
+_SPECIAL_STARTS: Final = frozenset(bytes([byte]) for byte in b'\0{["' + whitespace.encode())
+"""The first bytes of the keys that may be JSON, or may name a schema."""
+_decode_simple_object = msgspec.json.Decoder(dict[str, str | int]).decode
 
 
 class WantedKey(NamedTuple):
@@ -74,6 +89,23 @@ class KeyMatcher:
         self._json_index = DocumentIndex(self._documents, self._given_rules)
         self._schema_indexes: dict[tuple[int | UUID, str], DocumentIndex] = {}
 
+    def sift(self, rows: Sequence[RecordRow]) -> tuple[Sequence[RecordRow], list[object]]:
+        """Return the records whose keys need `match`, and the identities of the other keys, which are unrelated.
+
+        All records must have keys. Most batches have keys of one plain form, which are examined a field at a time.
+        """
+        keys = cast("list[bytes]", list(map(itemgetter(0), rows)))
+        header_names = map(itemgetter(0), chain.from_iterable(map(itemgetter(2), rows)))
+        if not keys or ID_HEADERS["key"] in header_names or not (columns := _plain_columns(keys)):
+            return rows, []
+        identities: list[object] = list(flattened_columns(columns))
+        candidates = self._json_index.candidates(columns.values(), len(keys))
+        if not self._positions.keys().isdisjoint(keys):
+            candidates.update(index for index, key in enumerate(keys) if key in self._positions)
+        if candidates:
+            identities = [identity for index, identity in enumerate(identities) if index not in candidates]
+        return [rows[index] for index in sorted(candidates)], identities
+
     def match(self, topic: str, key: bytes, headers: Headers) -> KeyMatch:
         """Compare the key of one record."""
         exact = self._positions.get(key, ())
@@ -114,6 +146,18 @@ class KeyMatcher:
             return frozenset()
         self._given_rules = self._given_rules.over(self._registry.rules(encoded))
         return document
+
+
+def _plain_columns(keys: Sequence[bytes]) -> dict[DocumentPath, list[str]]:
+    """Return the texts of each field, if all keys are plain text, or else objects with the same simple fields."""
+    if _SPECIAL_STARTS.isdisjoint(map(itemgetter(slice(1)), keys)):
+        return {(): [key.decode(errors="surrogateescape") for key in keys]}
+    with suppress(ValueError, KeyError, msgspec.DecodeError):
+        objects = list(map(_decode_simple_object, keys))
+        names = objects[0].keys()
+        if len(set(map(len, objects))) == 1 and names != {"schema", "payload"}:
+            return {(name,): list(map(str, map(itemgetter(name), objects))) for name in names}
+    return {}
 
 
 def _json_document(key: bytes) -> FlatDocument:

@@ -6,16 +6,16 @@ the other keys: if a program's output has keys that its inputs lack, the person 
 """
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from math import inf
 from typing import Final
 
-from rafka.admin.erasure.matching import KeyMatcher
+from rafka.admin.erasure.matching import KeyMatch, KeyMatcher
 from rafka.client.blocking.session import ClusterSession
 from rafka.client.configs import config_values, skip_refused
 from rafka.client.network.topology import metadata_request
 from rafka.client.offsets import TopicPartition
-from rafka.client.reports.topic_scan import offset_ranges, scan_topic
+from rafka.client.reports.topic_scan import offset_ranges, scan_batches, scan_topic
 from rafka.client.script import call
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.metadata.image import TOPIC
@@ -54,13 +54,11 @@ class KeySample:
         self.limit = 1 << 64
         self.hashes: set[int] = set()
 
-    def add(self, identity: object) -> None:
-        key_hash = hash(identity) % (1 << 64)
-        if key_hash < self.limit:
-            self.hashes.add(key_hash)
-        if len(self.hashes) > SAMPLE_KEYS_MAX:
+    def add(self, identities: Iterable[object]) -> None:
+        self.hashes.update(filter(self.limit.__gt__, map(abs, map(hash, identities))))
+        while len(self.hashes) > SAMPLE_KEYS_MAX:
             self.limit //= 2
-            self.hashes = {kept for kept in self.hashes if kept < self.limit}
+            self.hashes = set(filter(self.limit.__gt__, self.hashes))
 
     def foreign_share(self, origins: "list[KeySample]") -> float:
         """Estimate the share of these keys that none of the other topics has."""
@@ -93,6 +91,24 @@ class TopicSearch:
         self.complete_since_ms: float = 0
         """The time since which no record has expired or been trimmed, or 0 if none ever has."""
 
+    def note(
+        self, match: KeyMatch, partition: TopicPartition, offset: int, key: bytes, *, is_tombstone: bool
+    ) -> None:
+        """Count a record whose key has been compared."""
+        self.similar_count += match.is_similar
+        if match.problem:
+            self.unreadable[match.problem] += 1
+        if match.positions:
+            self.spellings.add(key)
+            self.records.update(match.positions)
+            self.record_count += 1
+            self.last_offsets[partition] = offset
+            if is_tombstone:
+                self.undeleted.discard((partition, key))
+                self.tombstones[partition, key] = offset
+            else:
+                self.undeleted.add((partition, key))
+
     def foreign_share(self, origins: list[KeySample]) -> float:
         """Estimate the share of the records that have no key, or one that the other topics lack."""
         keyless_share = self.keyless_count / (self.total_count or 1)
@@ -103,31 +119,23 @@ def search_topic(cluster: ClusterSession, topic: str, matcher: KeyMatcher) -> To
     """Read a topic from its start to its present end. Raises RafkaError."""
     search = TopicSearch()
     first_times_ms: dict[TopicPartition, int] = {}
-    for partition, (key, value, headers, timestamp, offset) in stored_records(cluster, topic):
+    for partition, rows in scan_batches(cluster.perform, topic, Compression()):
+        _, _, _, first_time_ms, _ = rows[0]
         # At least 1, because a `complete_since_ms` of 0 means that nothing was deleted.
-        first_times_ms.setdefault(partition, max(timestamp, 1))
-        search.total_count += 1
-        if key is None:
-            search.keyless_count += 1
-            continue
-        match = matcher.match(topic, key, headers)
-        # Wanted keys stay out of the sample. An earlier run may have erased them from the program's input, and they
-        # would then look like changed keys.
-        if not match.positions:
-            search.sample.add(match.identity)
-        search.similar_count += match.is_similar
-        if match.problem:
-            search.unreadable[match.problem] += 1
-        if match.positions:
-            search.spellings.add(key)
-            search.records.update(match.positions)
-            search.record_count += 1
-            search.last_offsets[partition] = offset
-            if value is None:
-                search.undeleted.discard((partition, key))
-                search.tombstones[partition, key] = offset
-            else:
-                search.undeleted.add((partition, key))
+        first_times_ms.setdefault(partition, max(first_time_ms, 1))
+        keyed = [row for row in rows if row[0] is not None]
+        search.total_count += len(rows)
+        search.keyless_count += len(rows) - len(keyed)
+        candidates, identities = matcher.sift(keyed)
+        for key, value, headers, _, offset in candidates:
+            assert key is not None
+            match = matcher.match(topic, key, headers)
+            search.note(match, partition, offset, key, is_tombstone=value is None)
+            # Wanted keys stay out of the sample. An earlier run may have erased them from the program's input, and
+            # they would then look like changed keys.
+            if not match.positions:
+                identities.append(match.identity)
+        search.sample.add(identities)
     shortened = [
         partition for partition, offsets in cluster.perform(offset_ranges, topic).items() if offsets.start
     ]

@@ -33,11 +33,18 @@ def scan_topic(
     perform: ScriptPerformer, topic: str, codecs: Codecs
 ) -> Iterator[tuple[TopicPartition, RecordRow]]:
     """Yield the records up to a topic's present end, including those of open and aborted transactions."""
+    return ((partition, row) for partition, rows in scan_batches(perform, topic, codecs) for row in rows)
+
+
+def scan_batches(
+    perform: ScriptPerformer, topic: str, codecs: Codecs
+) -> Iterator[tuple[TopicPartition, list[RecordRow]]]:
+    """Like `scan_topic`, but yield the records of each batch together. No list is empty."""
     for partition, offsets in perform(partial(offset_ranges, topic=topic)).items():
         reader = RangeReader(
             partition, offsets, isolation=READ_UNCOMMITTED, at_deleted=AtDeleted.SKIP, fetch_bytes=FETCH_BYTES
         )
         while not reader.is_done:
             for batch in perform(reader.fetch):
-                for row in reader.rows(batch, codecs):
-                    yield partition, row
+                if rows := reader.rows(batch, codecs):
+                    yield partition, rows

@@ -1,11 +1,13 @@
 """Files of keys, and the rules by which two spellings are one key."""
 
 import json
+from itertools import product
+from unittest.mock import ANY
 
 import pytest
 
 from rafka.admin.erasure.documents import DocumentIndex, SchemaRules, flattened
-from rafka.admin.erasure.matching import KeyMatcher, WantedKey
+from rafka.admin.erasure.matching import KeyMatch, KeyMatcher, WantedKey
 from rafka.admin.erasure.search import SAMPLE_KEYS_MAX, KeySample
 from rafka.cli.erasure.key_file import keys_in_file
 from rafka.common.formats.stream import InputError
@@ -93,11 +95,46 @@ def test_a_renamed_field_and_an_added_default_do_not_change_a_key():
     assert index.positions_of(flattened({"customer": "c", "region": "us"})) == []
 
 
+SPELLINGS = [
+    *(b"", b"7", b"8", b" 7", b'"7"', b"[7]", b"\xff", b"\x0b7", b"\0\0\0\0\1x", b"{", b"{}"),
+    *(
+        b'{"id":7}',
+        b'{"id":8}',
+        b'{ "id": "7" }',
+        b'{"id":"\\u0037"}',
+        b'{"id":7.0}',
+        b'{"id":-0}',
+        b'{"id":true}',
+    ),
+    *(b'{"id":null}', b'{"no":7}', b'{"id":8,"id":7}', b'{"id":7,"shop":1}', b'{"shop":1,"id":8}'),
+    *(b'{"schema":"s","payload":7}', b'{"id":"\\ud800"}', b'{"id":"\xff"}', b'{"id":%d}' % 10**30),
+]
+
+
+@pytest.mark.parametrize("is_exact", [False, True])
+@pytest.mark.parametrize("wanted", [b"7", b'{"id":7}', b'{"id":7,"shop":1}', b'{"id":0}'])
+def test_a_batch_is_sifted_as_its_keys_would_be_compared_one_by_one(wanted, is_exact):
+    matcher = KeyMatcher([WantedKey(wanted, "key 1")], None, is_exact=is_exact)
+    sifted_count = 0
+    for keys in product(SPELLINGS, repeat=2):
+        rows = [(key, b"", (), 0, offset) for offset, key in enumerate(keys)]
+        candidates, identities = matcher.sift(rows)
+        others = [matcher.match("t", row[0], ()) for row in rows if row not in candidates]
+        assert others == [KeyMatch(identity, ANY) for identity in identities], keys
+        assert not any(match.positions for match in others), keys
+        sifted_count += len(others)
+    assert sifted_count > 20
+
+
+def test_a_key_whose_schema_is_named_in_a_header_is_never_sifted_out():
+    rows = [(b"\x0e", b"", (("__key_schema_id", b"\0\0\0\0\1"),), 0, 0)]
+    assert KeyMatcher([WantedKey(b"7", "key 1")], None, is_exact=False).sift(rows) == (rows, [])
+
+
 def test_samples_of_different_sizes_tell_kept_keys_from_new_ones():
     def sample_of(numbers):
         sample = KeySample()
-        for number in numbers:
-            sample.add(f"key {number}")
+        sample.add(f"key {number}" for number in numbers)
         return sample
 
     origin = sample_of(range(3 * SAMPLE_KEYS_MAX))
