@@ -27,6 +27,7 @@ from rafka.cli.terminal.output import json_of
 from rafka.cli.timestamps import read_moment
 from rafka.cli.topic.patterns import compile_regex
 from rafka.client.offsets import EARLIEST, ISOLATION_LEVELS, LATEST, READ_COMMITTED, Position
+from rafka.io.limits import keep_freed_memory
 
 PARTITIONS = re.compile(r"(\d{1,10})(?:-(\d{1,10}))?", re.ASCII)
 INCOMPLETE = 3
@@ -241,6 +242,7 @@ def consume(  # noqa: PLR0913 – one parameter for each option
     By default, reading starts at the end and continues until Ctrl-C. With --to-end or --until, and in a new
     group, it starts at the beginning.
     """
+    keep_freed_memory()
     window = Window(*map(options.pop, Window._fields))
     check_share_options(share)
     window.check(partitions, group)

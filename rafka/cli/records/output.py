@@ -1,10 +1,12 @@
 """The output of `consume`: which records are printed, how many, and in which format."""
 
+import os
 import re
+import stat
 import sys
 from collections.abc import Callable, Iterator
 from functools import cache, partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import click
 
@@ -17,7 +19,9 @@ from rafka.client.batches.reader import ConsumerBatch
 from rafka.core.record.reader import RecordRow
 
 WRITE_RECORDS = 100
-"""The most records in one write. A slow reader of the output delays a commit or a rebalance by at most one write."""
+"""The most records in one write, so that a slow reader of the output hardly delays a commit or a rebalance."""
+FILE_WRITE_RECORDS = 10_000
+"""The same for a file, which waits for no reader."""
 
 
 class OutputFormat(NamedTuple):
@@ -67,6 +71,21 @@ class OutputFormat(NamedTuple):
             raise click.BadParameter(str(error), param_hint="--format") from error
 
 
+def _prints_to_file() -> bool:
+    try:
+        return stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode)
+    except (OSError, ValueError):  # no descriptor
+        return False
+
+
+def _lines(values: list[Any]) -> bytes:
+    """Return a line for each value, which is empty for a tombstone."""
+    try:
+        return b"\n".join([*values, b""])
+    except TypeError:
+        return _lines([value or b"" for value in values])
+
+
 class RecordPrinter:
     """Prints records. They are flushed when a method returns, so their offsets may be committed."""
 
@@ -86,6 +105,7 @@ class RecordPrinter:
         self._decoder = decoder
         self._grep = grep
         self._limit = limit
+        self._write_records = FILE_WRITE_RECORDS if _prints_to_file() else WRITE_RECORDS
         self.on_printed: Callable[[PartitionKey, int], bool] = lambda _place, _offset: True
         """Called with the next offset after each write of `take`. It returns whether to go on."""
         self.is_paused = False
@@ -111,15 +131,15 @@ class RecordPrinter:
         """Print a batch in parts, and yield the offset after each."""
         # The fast path prints only values. It needs a batch without gaps in its offsets that fits within --max.
         if self._is_plain and len(batch) == batch.end - batch.start <= self.room:
-            values = [value or b"" for value in batch.values()]
-            for start in range(0, len(values), WRITE_RECORDS):
-                chunk = values[start : start + WRITE_RECORDS]
-                self._write(b"\n".join(chunk) + b"\n", len(chunk))
+            values = batch.values()
+            for start in range(0, len(values), self._write_records):
+                chunk = values[start : start + self._write_records]
+                self._write(_lines(chunk), len(chunk))
                 yield batch.start + start + len(chunk)
             return
         rows = self.select(batch, self.room)
-        for start in range(0, len(rows), WRITE_RECORDS):
-            part = rows[start : start + WRITE_RECORDS]
+        for start in range(0, len(rows), self._write_records):
+            part = rows[start : start + self._write_records]
             self.show(batch.place, part)
             yield part[-1][4] + 1  # a row is (key, value, headers, timestamp, offset)
 

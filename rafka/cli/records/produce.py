@@ -34,6 +34,7 @@ from rafka.core.metadata.image import TOPIC
 from rafka.core.record.builder import Record
 from rafka.core.record.compression import CODEC_NAMES
 from rafka.core.record.reader import Headers
+from rafka.io.limits import keep_freed_memory
 
 ACKS = ("1", "all")
 COMPRESSIONS = ("none", *CODEC_NAMES[1:])
@@ -229,6 +230,7 @@ def produce(  # noqa: PLR0913 – one parameter for each option
     is_new = not exists(bootstrap, topic, is_required=no_create)
     fixed_key = None if key is None else os.fsencode(key)
     encoder = schemas.encoder(topic)
+    keep_freed_memory()
     report = ProduceSummary(topic, as_json, is_atomic=transactional_id is not None)
     with report.running(), ConnectionPool(bootstrap, [topic], may_create=not no_create) as cluster:
         if is_new:

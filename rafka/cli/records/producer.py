@@ -110,7 +110,7 @@ class InputProducer(Producer):
 
     def add_values(self, values: list[bytes], partition: int | None) -> None:
         """Queue records that have only a value. The small blocks that a fast pipe delivers then share a round."""
-        size = len(b"".join(values)) + len(values) * RECORD_OVERHEAD
+        size = sum(map(len, values)) + len(values) * RECORD_OVERHEAD
         if len(values) > 1 and size > BATCH_BYTES:
             self.add_values(values[: len(values) // 2], partition)
             self.add_values(values[len(values) // 2 :], partition)

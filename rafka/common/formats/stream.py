@@ -88,10 +88,14 @@ def split(chunks: Iterable[bytes], delimiter: bytes = b"\n") -> Iterator[tuple[i
     number = 1
     rest = bytearray()
     for chunk in chunks:
-        searched = max(0, len(rest) - len(delimiter))
-        rest += chunk
-        if rest.find(delimiter, searched) >= 0:
-            lines = bytes(rest).split(delimiter)
+        if len(delimiter) == 1 and delimiter in chunk:  # the usual case needs no copy of the chunk
+            lines = chunk.split(delimiter)
+            lines[0] = bytes(rest) + lines[0]
+        else:
+            searched = max(0, len(rest) - len(delimiter))
+            rest += chunk
+            lines = bytes(rest).split(delimiter) if rest.find(delimiter, searched) >= 0 else []
+        if lines:
             rest = bytearray(lines.pop())
             yield number, lines
             number += len(lines)
