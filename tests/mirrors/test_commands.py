@@ -31,7 +31,6 @@ def test_a_consumer_goes_on_across_a_failover_and_back(operators, tmp_path):
         lambda: west.json("mirror", "describe", "dr")["partitions"][0]["end"] == 3,
         "the records have followed",
     )
-    until(lambda: west.json("mirror", "describe", "dr")["point_age_seconds"] is not None, "there is a point")
     assert west.json("mirror", "verify", "dr", "--from-config", login)[0]["end"] == 3
     assert "--from-config" in west("mirror", "verify", "dr", code=2).stderr
     assert "paused" in west("mirror", "pause", "dr").stdout
@@ -43,7 +42,9 @@ def test_a_consumer_goes_on_across_a_failover_and_back(operators, tmp_path):
     assert "--force" in west("mirror", "promote", "dr", "--from-config", login, code=1).stderr
     assert "paused" in west("mirror", "promote", "dr", "--from-config", login, "--force", code=1).stderr
 
-    assert west.json("mirror", "failover", "dr")["partitions"] == [
+    for options in (["--dry-run"], []):  # the copier may not take consistent points
+        assert "billing may skip work" in west("mirror", "failover", "dr", *options, code=1).stderr
+    assert west.json("mirror", "failover", "dr", "--newest")["partitions"] == [
         {"topic": "orders", "partition": 0, "cut": 3}
     ]
     assert (
