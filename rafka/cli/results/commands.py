@@ -54,9 +54,10 @@ def _opened(
     from rafka.cli.network.session import session_of
     from rafka.cli.results.opening import ApplicationCode, application_targets, result_opener
     from rafka.connect.pipeline.file import ConnectPipeline, load_pipeline
-    from rafka.io.limits import WORKER_GC, tuned_gc
+    from rafka.io.limits import WORKER_GC, keep_freed_memory, tuned_gc
     from rafka.programs.results.programs import current_lineage
 
+    keep_freed_memory()
     pipelines: list[ConnectPipeline | Path] = [*(paths or [Path()])]
     if name.endswith(".toml") and Path(name).is_file():
         pipeline = load_pipeline(Path(name), user_text)

@@ -75,6 +75,11 @@ class SinkReplay:
         self.new_letters: list[tuple[ReplayRejection, EncodedRecord]] = []
         """In a rebuild, the dead letters for the rejected records that the sink had not reached."""
 
+    def continue_as_comparison(self, progress: OperationProgress) -> None:
+        """Let the replay of a committed rebuild go on, without touching the real tables again."""
+        self._progress = progress
+        self.writer.is_rebuild = False
+
     def stage(
         self, ends: Mapping[TopicPartition, int], written: Mapping[TopicPartition, int] | None = None
     ) -> None:

@@ -9,7 +9,6 @@ because the sink rejects the record. Otherwise the staged table would keep the k
 and a comparison would find no difference.
 """
 
-from collections import defaultdict
 from contextlib import suppress
 
 import attrs
@@ -18,8 +17,9 @@ from rafka.connect.connectors.sql.staging import KeyMark
 from rafka.connect.errors import RejectedRecord
 from rafka.connect.pipeline.topics import PLACEHOLDER
 from rafka.connect.records import ConnectRecord, RecordOrigin, fields_of
-from rafka.connect.runs import BatchRuns, Rejections
+from rafka.connect.runs import BatchRuns, ConnectRun, Rejections, runs_of
 from rafka.connect.worker.task import ConnectTask
+from rafka.core.grouping import grouped
 from rafka.core.shape import evolve
 
 
@@ -39,7 +39,8 @@ class ReplayBatch:
         """The `id` of each origin that equals one of the running sink's dead letters."""
         self.is_pending = is_pending
         """Whether the sink has yet to write these records. They then only mark their keys."""
-        self.records_by_table: dict[str, list[ConnectRecord]] = {}
+        self.runs_by_table: dict[str, BatchRuns] = {}
+        """Each makes objects of its records only once, and only if they are asked for."""
         self.marks: dict[int, KeyMark] = {}
         """By the `id` of a record."""
         self.rejection_reasons: dict[int, str] = {}
@@ -74,29 +75,25 @@ class ReplayDecoder:
         self._decode = task.decoder()
 
     def decode(self, batch: ReplayBatch) -> None:
-        """Fill a batch's `records_by_table` from its origins."""
-        task = self._task
-        records = self._records(batch)
+        """Fill a batch's `runs_by_table` from its origins."""
+        by_table = grouped((table_name(self._task, run.topic), run) for run in self._runs(batch))
+        batch.runs_by_table = {name: BatchRuns(runs) for name, runs in by_table.items()}
         if batch.is_pending:
-            batch.mark(records, KeyMark.PENDING)
-        has_one_table = PLACEHOLDER not in task.settings.table
-        by_topic = defaultdict(list)
-        for record in records:
-            by_topic["" if has_one_table else record.topic or task.pipeline].append(record)
-        batch.records_by_table = {table_name(task, topic): by_topic[topic] for topic in by_topic}
+            for table in batch.runs_by_table.values():
+                batch.mark(table.records, KeyMark.PENDING)
 
-    def _records(self, batch: ReplayBatch) -> list[ConnectRecord]:
+    def _runs(self, batch: ReplayBatch) -> list[ConnectRun]:
         rejected: Rejections = {}
         runs, _ = self._task.transformed_runs(self._decode.runs(batch.origins, rejected), rejected)
+        if not rejected:
+            return BatchRuns(runs).runs
         records = BatchRuns(runs).records
         for number, error in sorted(rejected.items()):
             origin = batch.origins[number]
             batch.rejection_reasons[id(origin)] = str(error)
             records += self._rejected_keys(batch, origin)
-        if rejected:
-            places = {id(origin): number for number, origin in enumerate(batch.origins)}
-            records.sort(key=lambda record: places[id(record.origin)])
-        return records
+        places = {id(origin): number for number, origin in enumerate(batch.origins)}
+        return runs_of(sorted(records, key=lambda record: places[id(record.origin)]))
 
     def _rejected_keys(self, batch: ReplayBatch, origin: RecordOrigin) -> list[ConnectRecord]:
         """Return marked tombstones that name the rows of an origin which could not be decoded or transformed."""

@@ -8,16 +8,19 @@ with which a producer deletes a key from its old partition.
 
 import heapq
 from collections.abc import Callable, Iterator, Mapping
+from itertools import chain
 from operator import attrgetter
 from typing import Final
 
 from rafka.client.batches.ranges import FETCH_BYTES
+from rafka.client.batches.reader import records_at
 from rafka.client.blocking.session import ClusterSession
 from rafka.client.offsets import TopicPartition
 from rafka.common.formats.table_header import MOVED_HEADER
 from rafka.connect.connectors.sql.sink import UpsertSink
 from rafka.connect.records import RecordOrigin
 from rafka.connect.results.replay_order import ReplayOrder
+from rafka.core.record.reader import RecordRow
 from rafka.programs.continuity.partitioners import are_oldest_rows_in_place
 from rafka.programs.results.reading import CommittedReader, stored_ranges
 
@@ -112,10 +115,11 @@ def _merged(partitions: list[Iterator[RecordOrigin]]) -> Iterator[list[RecordOri
     # Only the time can order records that write the same row from different topics, or with different keys.
     polled = []
     size_bytes = 0
+    records_max, bytes_max = UpsertSink.batch_records, UpsertSink.batch_bytes
     for record in heapq.merge(*partitions, key=attrgetter("timestamp")):
         polled.append(record)
         size_bytes += len(record.value or b"")
-        if len(polled) >= UpsertSink.batch_records or size_bytes >= UpsertSink.batch_bytes:
+        if len(polled) >= records_max or size_bytes >= bytes_max:
             yield polled
             polled = []
             size_bytes = 0
@@ -123,9 +127,9 @@ def _merged(partitions: list[Iterator[RecordOrigin]]) -> Iterator[list[RecordOri
 
 
 def _records_of(reader: CommittedReader, end: int, *, expects_moves: bool = True) -> Iterator[RecordOrigin]:
-    topic, partition = reader.partition
-    for batch in reader.batches(end):
-        for key, value, headers, timestamp, offset in batch:
-            if value is None and not expects_moves and MOVED_HEADER in headers:
-                raise _UnexpectedMove(topic)
-            yield RecordOrigin(topic, partition, offset, timestamp, key, value, tuple(headers))
+    def records(rows: list[RecordRow]) -> list[RecordOrigin]:
+        if not expects_moves and any(MOVED_HEADER in row[2] for row in rows if row[1] is None):
+            raise _UnexpectedMove(reader.partition.topic)
+        return records_at(reader.partition, rows)
+
+    return chain.from_iterable(map(records, reader.batches(end)))

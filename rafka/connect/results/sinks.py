@@ -12,7 +12,7 @@ temporary copies of the tables (`replay.py`). A *doubt* is a reason why a correc
 
 import json
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import chain
 from typing import NamedTuple
 
@@ -69,6 +69,15 @@ class _OtherWriters(NamedTuple):
     """The pipelines whose tables neither the lineage nor the database names. They matter only for extra rows."""
 
 
+class _OpenReplay(NamedTuple):
+    """A replay with the connection that has its temporary tables."""
+
+    closer: ExitStack
+    sink: UpsertSink
+    database: SqlDatabase
+    replay: SinkReplay
+
+
 class SinkResult:
     """The DerivedResult of a task whose connector is an UpsertSink."""
 
@@ -90,6 +99,12 @@ class SinkResult:
         self._reads = task.reads
         self._graph = graph
         self._program = program
+        self._rebuilt: _OpenReplay | None = None
+        """The replay of a finished rebuild, which the next comparison continues instead of repeating it."""
+
+    def renewed(self, graph: LineageGraph, program: LineageNode) -> "SinkResult":
+        self._graph, self._program = graph, program
+        return self
 
     @contextmanager
     def _connection(self, *, is_dry_run: bool) -> Iterator[tuple[UpsertSink, SqlDatabase]]:
@@ -265,12 +280,21 @@ class SinkResult:
     # ---- comparing -------------------------------------------------------------------------------------
 
     def compare(self, outcome: ComparisonOutcome, limit: WaitLimit, progress: ProgressFactory) -> None:
-        for loss in self.losses((), ()):
-            outcome.doubt(loss)
-        ranges = stored_ranges(self._session, self._reads.topic)
-        with self._connection(is_dry_run=True) as (sink, database):
+        rebuilt, self._rebuilt = self._rebuilt, None
+        with rebuilt.closer if rebuilt else ExitStack() as stack:
+            for loss in self.losses((), ()):
+                outcome.doubt(loss)
+            ranges = stored_ranges(self._session, self._reads.topic)
+            if rebuilt:
+                sink, database = rebuilt.sink, rebuilt.database
+            else:
+                sink, database = stack.enter_context(self._connection(is_dry_run=True))
             with progress("replayed") as display:
-                replay = SinkReplay(self._session, self._task, database, ranges, display)
+                if rebuilt:
+                    replay = rebuilt.replay
+                    replay.continue_as_comparison(display)
+                else:
+                    replay = SinkReplay(self._session, self._task, database, ranges, display)
                 self._await_sink(lambda: self._written(sink, database, replay), ranges, outcome, limit)
                 # The second round catches up with the sink, so that the snapshot is short.
                 for _ in range(2):
@@ -400,7 +424,8 @@ class SinkResult:
         possible_writers = self._other_writers().possible
         histories = self._session.perform(look_up_histories, self._reads.topic)
         ranges = stored_ranges(self._session, self._reads.topic)
-        with self._connection(is_dry_run=False) as (sink, database), progress("replayed") as display:
+        with ExitStack() as stack, progress("replayed") as display:
+            sink, database = stack.enter_context(self._connection(is_dry_run=False))
             sink.open()
             replay = SinkReplay(self._session, self._task, database, ranges, display, is_rebuild=True)
             written = self._written(sink, database, replay)
@@ -444,6 +469,11 @@ class SinkResult:
             if rebuilt_ms:
                 checks.note_rebuild(rebuilt_ms)
             database.execute("COMMIT")
+            is_repeatable = replay.writer.is_repeatable and not (
+                replay.rejections or runs_user_code(self._task)
+            )
+            if is_repeatable and not self._task.is_linked:
+                self._rebuilt = _OpenReplay(stack.pop_all(), sink, database, replay)
         if rebuilt_ms:
             with suppress(NotAuthorized):  # such a user cannot mark the sink either
                 self._session.perform(note_rebuild, group_of(self._program), rebuilt_ms)

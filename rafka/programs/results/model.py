@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager, nullcontext
 from enum import StrEnum
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 import attrs
 
@@ -183,6 +183,14 @@ class DerivedResult(Protocol):
 
         A loss that only the rebuild itself reveals raises MissingInput, unless it is allowed.
         """
+
+
+@runtime_checkable
+class RenewableResult(Protocol):
+    """A result whose comparison can use the work of its own rebuild, so that it is not opened again for that."""
+
+    def renewed(self, graph: LineageGraph, program: LineageNode) -> DerivedResult:
+        """Return the result, with the lineage as it is after the rebuild."""
 
 
 ResultOpener = Callable[[LineageGraph, LineageNode], DerivedResult]

@@ -33,6 +33,7 @@ from rafka.programs.results.model import (
     DerivedResult,
     DifferenceKind,
     MissingInput,
+    RenewableResult,
     ResultOpener,
     RowDifference,
     UnsupportedResult,
@@ -251,6 +252,8 @@ def _rebuild_one(
         # A running sink takes the table that the rebuild has created, and not yet filled, for a new loss.
         marks = session.perform(read_divergences, group_of(program))
         repaired = (*repaired, *(mark for mark in marks if mark.cause.endswith(LOST_ROWS_PHRASE)))
+        if isinstance(result, RenewableResult):
+            comparer = comparer._replace(open_result=result.renewed)
         step = _compared(comparer, program, summary, warn)
         # A query's marks belong to its old version, which the runner is deleting.
         if repaired and step.state is RebuildState.REBUILT and program.kind not in (VIEW, INSERT):

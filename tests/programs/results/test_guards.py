@@ -1,5 +1,8 @@
 """Each reason for which a rebuild is refused, or keeps a mark. The command imports the topologies from this module."""
 
+import sqlite3
+from contextlib import closing
+
 import pytest
 
 from rafka.client import TopicPartition
@@ -13,6 +16,7 @@ from rafka.client.lineage.record import APPLICATION, ProgramRecord, register_pro
 from rafka.common.hosting.ports import steady_port
 from rafka.connect.connectors.mysql.source import MysqlSource
 from rafka.connect.results.replay import SinkReplay
+from rafka.connect.results.replay_batch import ReplayDecoder
 from rafka.connect.results.sinks import SinkResult
 from rafka.core.errors import RafkaError
 from rafka.programs.results.difference import TopicDifference
@@ -35,6 +39,24 @@ def items(shop):
 
 def refusal(shop, name, *options):
     return shop.rebuild(name, "--dry-run", *options, code=1).stderr
+
+
+def test_the_comparison_after_a_rebuild_needs_no_second_replay_to_find_a_wrong_row(shop, monkeypatch):
+    drain(shop.broker, *shop.pipeline("copy", "items", shop.report.access | {"key": "id"}))
+    shop.report.run("DELETE FROM items WHERE id < 3")
+    with closing(sqlite3.connect(shop.report.access["path"])) as connection:
+        connection.execute(
+            "CREATE TRIGGER spoil AFTER INSERT ON items BEGIN UPDATE items SET n = 9 WHERE id = 2; END"
+        )
+    decoded = []
+    decode = ReplayDecoder.decode
+    monkeypatch.setattr(
+        ReplayDecoder, "decode", lambda self, batch: decoded.extend(batch.origins) or decode(self, batch)
+    )
+    output = shop.rebuild("copy", code=3).stdout
+    assert 'changed  items {"id": 2} in n' in output
+    assert shop.report.rows("items") == [(1, 1), (2, 9), (3, 1)]
+    assert [origin.offset for origin in decoded] == [0, 1, 2]
 
 
 def compact(shop):

@@ -19,7 +19,6 @@ import attrs
 from rafka.common.formats.datatypes import DataType, NativeType
 from rafka.connect.connectors.sql.database import LAYOUT_COLUMN, RowAction, SqlDatabase, TableShape
 from rafka.connect.connectors.sql.rows import RowChange
-from rafka.connect.records import ConnectRecord
 from rafka.programs.results.model import (
     REJECTED,
     DifferenceKind,
@@ -58,39 +57,34 @@ class StagedTable:
         self._database.create_staged(self._staged_name, self.name, self._columns, self.key)
         self._staged = self._database.table(self._staged_name)
 
-    def follow(self, shape: TableShape) -> None:
-        """Adopt the columns that the table has gained or widened."""
+    def follow(self, shape: TableShape) -> bool:
+        """Adopt the columns that the table has gained or widened, and return whether there were any."""
         if (shape.columns, shape.widenable) == (self.shape.columns, self.shape.widenable):
-            return
+            return False
         earlier = self._staged
         kept = self._listed([LAYOUT_COLUMN, *(name for name in self._columns if name in shape.columns)])
         self._create(shape)
         self._database.execute(f"INSERT INTO {self._staged} ({kept}) SELECT {kept} FROM {earlier}")
         self._database.execute(f"DELETE FROM {earlier}")
+        return True
 
     def redirected(
-        self,
-        changes: Sequence[RowChange],
-        records: Sequence[ConnectRecord],
-        marks: Mapping[int, KeyMark],
-        lettered: Container[int],
+        self, changes: Sequence[RowChange], marks: Mapping[int, KeyMark], lettered: Container[int]
     ) -> list[RowChange]:
         """Return changes of the table as changes of the copy. Raises UnsupportedResult.
 
-        `records` are by their numbers, and `marks` by the `id` of a record. `lettered` has the `id` of the origins that
-        have dead letters.
+        `marks` are by the number of a record, and `lettered` has the numbers of those that have dead letters.
         """
         staged_actions: dict[tuple[RowAction, KeyMark | None, bool], tuple[RowAction, tuple[str, ...]]] = {}
         redirected: list[RowChange] = []
         for action, identity, cells, number in changes:
-            record = records[number]
-            variant = action, marks.get(id(record)), id(record.origin) in lettered
+            variant = action, marks.get(number), number in lettered
             if variant[1] and not self.key:  # a mark, which needs a key to name its row
                 continue
             if not (staged := staged_actions.get(variant)):
                 staged = staged_actions[variant] = self._staged_action(*variant)
             staged_action, layout_cell = staged
-            redirected.append((staged_action, identity, (*cells, *layout_cell), number))
+            redirected.append((staged_action, identity, tuple(cells) + layout_cell, number))
         return redirected
 
     def _staged_action(
