@@ -214,5 +214,9 @@ def _load(target: str, name: str | None) -> "tuple[StreamTopology, str]":
     try:
         topology.plan(name)
     except TopologyError as error:
+        try:
+            topology.plan("a")
+        except TopologyError:  # no other name would help
+            raise RafkaError(str(error)) from error
         raise RafkaError(f"{error}; see --name") from error
     return topology, name

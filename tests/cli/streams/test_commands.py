@@ -19,6 +19,7 @@ from rafka.client import Admin
 from rafka.core.errors import RafkaError
 from rafka.streams.runtime import workers
 from rafka.streams.runtime.loading import load_topology
+from tests.cli.command import in_process
 from tests.cli.process import Background, rafka, until
 
 APP = """
@@ -156,3 +157,16 @@ def test_only_a_setting_that_is_a_number_is_read_as_one(monkeypatch):
     )
     refused = CliRunner().invoke(commands.run, ["app.py", "--set=bootstrap.servers=there:1"])
     assert (refused.exit_code, "has an option of its own" in refused.output) == (2, True)
+
+
+def test_only_an_error_in_the_applications_name_points_to_the_option(app):
+    def error_of(file, *words):
+        return in_process("streams", "describe", f"{file}:topology", *words).stderr
+
+    for name in "no spaces", "n" * 240:
+        assert error_of(app, "--name", name).endswith("; see --name\n")
+    (unnamed := app.with_name("unnamed.py")).write_text(
+        "from rafka.streams import stream\nlines = stream('lines')\n"
+        "topology = lines.count().to('some') + lines.count().to('others')"
+    )
+    assert error_of(unnamed).endswith("before to('others')\n")
