@@ -42,7 +42,8 @@ def abort_abandoned_uploads(settings: BucketSettings, folder: str, now: datetime
     """
     bucket = _SignedBucket(settings)
     prefix = f"{settings.prefix.strip('/')}/{folder}/".lstrip("/")
-    for key, upload_id, began in list(bucket.uploads(prefix)):
+    # MinIO takes a prefix for a whole key, and so lists the uploads only if it gets none.
+    for key, upload_id, began in list(bucket.uploads(prefix)) or list(bucket.uploads("")):
         # Some stores ignore the prefix, and other programs may share the bucket.
         if key.startswith(prefix) and now - began > timedelta(seconds=ABANDONED_S):
             bucket.request("DELETE", key, {"uploadId": upload_id})

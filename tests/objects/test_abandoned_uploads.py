@@ -15,8 +15,15 @@ def hours_ago(hours):
     return datetime.now(UTC) - timedelta(hours=hours)
 
 
-def test_only_old_uploads_of_the_listed_cluster_are_aborted():
+def finds_nothing_by_prefix(request):
+    """Answer as MinIO does, which takes the prefix for a whole key."""
+    return (200, "NoUploads") if re.search("prefix=[^&].*uploads=", request.path) else None
+
+
+@pytest.mark.parametrize("trouble", [lambda _: None, finds_nothing_by_prefix])
+def test_only_old_uploads_of_the_listed_cluster_are_aborted(trouble):
     with FakeBucket() as bucket:
+        bucket.trouble = trouble
         bucket.unfinished_uploads = {
             "a/segments/01/old": hours_ago(25),
             "a/segments/01/running": hours_ago(23),
