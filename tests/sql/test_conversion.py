@@ -190,3 +190,54 @@ def test_each_window_is_written_once(site):
         for batch in committed_batches(site.catalog.session, partition, offsets)
     )
     assert sum(map(len, batches)) == expected.total()
+
+
+def test_a_rollback_loses_no_input_that_was_deleted_since_the_upgrade(site, monkeypatch):
+    views = {
+        "counted": "SELECT k, count(*) AS n FROM a GROUP BY k",
+        "current": "SELECT k, count(*) AS n FROM latest(b) GROUP BY k",
+    }
+    admin, bootstrap = site.catalog.admin, site.broker.bootstrap
+    admin.alter_configs("b", {"cleanup.policy": "compact"})
+    keys = [f"key{number}" for number in range(8)]
+    site.send((topic, key, {"k": 1}) for topic in "ab" for key in keys)
+    site.broker.produce("c", '{"k": 1}')
+    for name, query in (views | {"orphan": "SELECT k, count(*) AS n FROM c GROUP BY k"}).items():
+        site.create(name, query)
+    with site.previous_runner() as program:
+        site.await_rows(views)
+        until(lambda: len(site.rows("orphan")) == 1, "the first row of c", 120)
+        program.stop()
+    monkeypatch.setattr(migrations, "may_store", lambda _: is_unfinalized())
+    site.send([*(("a", key, {"k": 2}) for key in keys), ("b", "key0", None)])
+    site.broker.produce("c", '{"k": 2}')
+    with site.runner():
+        site.await_rows(views)
+        until(lambda: len(site.rows("orphan")) == 2, "the second row of c", 120)
+
+    admin.delete_topic("c")
+    admin.delete_records({place: at.stop for place, at in stored_ranges(site.catalog.session, "a").items()})
+    eager = {"delete.retention.ms": "1", "segment.ms": "1", "min.cleanable.dirty.ratio": "0"}
+    admin.alter_configs("b", eager)
+
+    def has_lost_the_tombstone():
+        site.send(("b", key, {"k": 1}) for key in keys[1:])
+        site.broker.advance(seconds=20)
+        return b"key0" not in dict(site.broker.records("b"))
+
+    until(has_lost_the_tombstone, "compaction", 120)
+    topics = site.internal_topics()
+    refused = in_process("sql", "--roll-back", "-b", bootstrap)
+    assert (refused.returncode, refused.stdout, site.internal_topics()) == (1, "", topics)
+    assert "counted (from a)" in refused.stderr
+    assert "current" not in refused.stderr
+
+    allowed = in_process("sql", "--roll-back", "--allow-loss", "-b", bootstrap)
+    assert allowed.stdout.splitlines() == [
+        "counted goes on from where the previous release has left it, without the deleted records of a",
+        "current is computed again from its sources",
+        "orphan goes on from where the previous release has left it",
+    ]
+    site.send([("b", "key1", {"k": 3})])
+    with site.previous_runner():
+        site.await_rows({"current": views["current"]})

@@ -114,7 +114,7 @@ def read_memory(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
 @click.option(
     "--allow-loss",
     is_flag=True,
-    help="Replace a view whose sources no longer have all records, or INSERT into a topic that would expire rows.",
+    help="Replace or roll back a view whose sources lack records, or INSERT into a topic that would expire rows.",
 )
 @click.option(
     "--force", is_flag=True, help="Drop or replace a view although that harms, or may harm, its readers."
@@ -195,7 +195,8 @@ def sql(
         with exit_on_sigterm():
             statement = views.view_statement(text)
             if not (statement and statement.query):
-                refuse_idle(ctx, ("keep", "allow_loss"), "CREATE MATERIALIZED VIEW or INSERT INTO")
+                idle = ("keep",) if options["roll_back"] else ("keep", "allow_loss")
+                refuse_idle(ctx, idle, "CREATE MATERIALIZED VIEW or INSERT INTO")
             if not statement:
                 refuse_idle(ctx, ("force",), "DROP VIEW or CREATE OR REPLACE")
             if statement:
@@ -215,7 +216,7 @@ def sql(
                 while not _run(text, bootstrap, bounds, choices, memory, form, output, follow):
                     pass
         if options["roll_back"]:
-            views.roll_back_all(bootstrap)
+            views.roll_back_all(bootstrap, allows_loss=options["allow_loss"])
         if options["run"]:
             views.run_all(
                 bootstrap, schemas, options["state_dir"], options["gaps"], options["metrics_listen"]

@@ -37,7 +37,7 @@ from rafka.client.views import LINEAGE_HEADER, LatestRecords, ViewDefinition
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.capabilities import Capability
 from rafka.core.record.reader import RecordRow
-from rafka.core.types import ZERO_UUID, Uuid
+from rafka.core.types import REMOVAL_OFFSET, ZERO_UUID, Uuid
 from rafka.net.compression import Compression
 from rafka.programs.continuity.notes import OffsetNotes
 from rafka.programs.continuity.outputs import OutputEnds
@@ -239,6 +239,29 @@ class _StagedQuery:
             return True
         return False
 
+    def sources_with_gaps(self) -> list[str]:
+        """Return the sources that no longer have all that the query has read since its conversion."""
+        progress = self.progress()
+        if progress.step is not _Step.DONE:
+            return []
+        view = self._view
+        try:
+            stored = stored_ranges(self._session, view.source_topics)
+        except NotThere:  # the query is broken in either release
+            return []
+        tables = [partition for partition in stored if partition.topic in view.table_topics]
+        removals = self._catalog.admin.list_offsets(dict.fromkeys(tables, REMOVAL_OFFSET))
+        topics = set()
+        for partition, current in self._offsets().items():
+            old = progress.old_offsets.get(partition)
+            whole_from = stored[partition].start if partition in stored else 0
+            # Tombstones that were gone when the query read their offsets belong to rows that it has never seen.
+            if old and partition in removals and removals[partition].offset > _known_removals(old):
+                whole_from = max(whole_from, removals[partition].offset)
+            if (old.offset if old else 0) < min(whole_from, current.offset):
+                topics.add(partition.topic)
+        return sorted(topics)
+
     def roll_back(self) -> None:
         """Restore the rows and the offsets of the time of the conversion. It can be repeated."""
         view = self._view
@@ -249,7 +272,9 @@ class _StagedQuery:
                     difference.read(self._rows_topic, None if view.is_view else LINEAGE_HEADER)
                     with self._producer(difference.count()) as producer, producer.transaction():
                         difference.write(producer)
-            self._replace_group(progress.old_offsets)
+            offsets = progress.old_offsets
+            existing = self._session.perform(look_up_histories, sorted({topic for topic, _ in offsets}))
+            self._replace_group({place: at for place, at in offsets.items() if place.topic in existing})
         self._delete(self._progress_topic, self._rows_topic, self._changelog)
 
 
@@ -505,6 +530,10 @@ class _Conversion(_StagedQuery):
         return offsets
 
 
+def _known_removals(committed: StampedOffset) -> int:
+    return committed.notes.removal_offset if committed.notes else 0
+
+
 def _closed_until(committed: StampedOffset | None) -> int | None:
     """Return the watermark of the window step that has read a partition, or None if no such step has."""
     times = _newest_times({TopicPartition("", 0): committed}) if committed else {}
@@ -566,7 +595,7 @@ class StagedQueries:
                     del self._with_old_topics[name]
 
 
-def roll_back(catalog: ViewCatalog) -> Iterator[str]:
+def roll_back(catalog: ViewCatalog, *, allows_loss: bool) -> Iterator[str]:
     """Hand the queries with state back to the previous release, and yield a sentence about each. Raises RafkaError."""
     contents = catalog.contents()
     new_versions = [replacement.version for replacement in contents.replacements.values()]
@@ -578,15 +607,34 @@ def roll_back(catalog: ViewCatalog) -> Iterator[str]:
     active_groups = catalog.active_groups()
     if running := [view.name for view in versions if view.application in active_groups]:
         raise RafkaError(f"{running[0]} still runs: stop every `rafka sql --run` first")
+    queries = {view.application: _StagedQuery(catalog, view) for view in versions}
+    gaps = {name: ", ".join(query.sources_with_gaps()) for name, query in queries.items()}
+    to_compute = {
+        view.application
+        for view in versions
+        if gaps[view.application] or not queries[view.application].old_topics()
+        if (view.is_view or view.details.can_retract) and not catalog.incomplete_sources(view)
+    }
+    harmed = [
+        f"{view.name} (from {gaps[view.application]})"
+        for view in versions
+        if gaps[view.application] and view.application not in to_compute
+    ]
+    if harmed and not allows_loss:
+        raise RafkaError(
+            f"the previous release must read the input since the upgrade again, so {', '.join(harmed)} would lose"
+            " the records that have been deleted meanwhile: stay with this release, or pass --allow-loss"
+        )
     stuck = []
     for view in versions:
-        query = _StagedQuery(catalog, view)
-        if query.old_topics():
-            query.roll_back()
-            yield f"{view.name} goes on from where the previous release has left it"
-        elif (view.is_view or view.details.can_retract) and not catalog.incomplete_sources(view):
+        query, gap = queries[view.application], gaps[view.application]
+        if view.application in to_compute:
             catalog.rebuild(view.name, view.erasure if view.is_staged else None)
             yield f"{view.name} is computed again from its sources"
+        elif query.old_topics():
+            query.roll_back()
+            loss = gap and f", without the deleted records of {gap}"
+            yield f"{view.name} goes on from where the previous release has left it{loss}"
         else:
             stuck.append(view.name)
     if stuck:
