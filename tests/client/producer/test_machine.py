@@ -623,6 +623,8 @@ def test_what_is_not_bytes_or_text_is_refused_before_it_is_taken(how):
         {"headers": [("\ud800", b"")]},
         {"topic": "\ud800"},
         {"topic": b"t"},
+        {"partition": 0.0},
+        {"partition": "0"},
     ],
 )
 def test_a_record_that_could_not_be_written_does_no_harm_to_others(how):

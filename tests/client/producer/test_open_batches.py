@@ -123,7 +123,7 @@ def test_a_batch_has_the_bytes_of_the_plain_builder():
         ({"headers": ["ab"]}, TypeError, "headers: expected a name"),
         ({"headers": {"\ud800": b""}}, UnicodeEncodeError, "surrogates"),
         ({"headers": 5}, TypeError, "not iterable"),
-        ({"partition": []}, TypeError, "unhashable"),
+        ({"partition": []}, TypeError, r"partition=\[\]: expected an int or None"),
     ],
 )
 def test_a_bad_argument_is_refused_and_leaves_the_batch_as_it_was(arguments, error, message):
