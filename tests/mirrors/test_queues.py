@@ -2,6 +2,7 @@
 
 import pytest
 
+from rafka.admin.mirrors import consistent
 from rafka.admin.mirrors.consistent import (
     fail_over_consistently,
     fail_over_with_groups,
@@ -136,6 +137,18 @@ def test_a_failover_of_one_topic_leaves_the_offsets_in_the_others():
     with_missing_results(east, west)
     west.drive(fail_over_with_groups("m", ["results"]))
     assert west.admin("group_offsets", "g") == {FIRST: len(JOBS)}
+
+
+def test_a_failover_that_is_refused_leaves_the_mirror_running(monkeypatch):
+    def refuse(*_, **__):
+        raise ClientError("not now")
+
+    east, west = queue(*sites(1, 1))
+    stored_point(east, west)
+    monkeypatch.setattr(consistent, "fail_over", refuse)
+    with pytest.raises(ClientError, match="not now"):
+        west.drive(fail_over_with_groups("m", ["t"]))
+    assert west.status().state == "mirroring"
 
 
 def test_a_failover_without_a_point_is_refused_where_a_group_could_skip_work():

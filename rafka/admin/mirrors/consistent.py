@@ -45,6 +45,7 @@ from rafka.client.reports.groups import SHARE
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
 from rafka.core.config.setting import INT64_MAX
 from rafka.core.config.topic import MIRRORING
+from rafka.core.errors import RafkaError
 from rafka.core.metadata.mirrors.model import PAUSED, Mirror, MirrorAction, MirrorFact
 from rafka.core.metadata.mirrors.points import PointRange
 from rafka.core.record.compression import Codecs
@@ -181,10 +182,19 @@ def fail_over_with_groups(
     """Fail topics over with their newest records, and their groups at the point. Return them and the moved groups."""
     before = yield from status_of(name)
     moved = (yield from return_groups_to_point(name, names)) if may_lack_results(before, names) else []
-    stopped = yield from fail_over(name, names, is_drill=is_drill, allows_loss=allows_loss)
-    if before.state == MIRRORING and (yield from status_of(name)).state == PAUSED:
-        yield from at(TARGET, alter_mirror, name, MirrorAction.RESUME)  # the other topics go on
+    try:
+        stopped = yield from fail_over(name, names, is_drill=is_drill, allows_loss=allows_loss)
+    except RafkaError:
+        yield from _end_pause(before)
+        raise
+    yield from _end_pause(before)
     return stopped, moved
+
+
+def _end_pause(before: MirrorStatus) -> MirrorProcedure[None]:
+    """Let the topics that have not failed over go on, unless the user had paused the mirror."""
+    if before.state == MIRRORING and (yield from status_of(before.name)).state == PAUSED:
+        yield from at(TARGET, alter_mirror, before.name, MirrorAction.RESUME)
 
 
 @contextmanager
