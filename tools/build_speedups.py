@@ -11,6 +11,7 @@ translation is not compiled twice.
 """
 
 import argparse
+import gc
 import os
 import platform
 import re
@@ -64,6 +65,10 @@ REDIRECTED = {
     "__Pyx_PyBytes_Join": "join_buffers",
 }
 """The functions of Cython's runtime in whose place those of `support.h` are called."""
+RUN_CYTHON = (
+    "import gc, os; gc.disable(); from Cython.Compiler.Main import main; main(command_line=1); os._exit(0)"
+)
+"""Cython's syntax tree lives until the end, so garbage collections, including the one at the exit, only take time."""
 
 
 class BuildError(Exception):
@@ -151,7 +156,7 @@ def compile_library(translation: Translation, folder: Path, extra_flags: Sequenc
     (folder / "_speedups.pyx").write_text(translation.cython, "utf-8")
     _run(
         "Cython",
-        [sys.executable, "-m", "cython", "--module-name", "rafka._speedups", "_speedups.pyx"],
+        [sys.executable, "-c", RUN_CYTHON, "--module-name", "rafka._speedups", "_speedups.pyx"],
         folder,
     )
     c_file = folder / "_speedups.c"
@@ -297,6 +302,7 @@ def main() -> None:
         sys.exit(0 if can_compile() else 1)
     choice = os.environ.get("RAFKA_COMPILE", "")
     if choice != "0":
+        gc.disable()  # the syntax trees live until the end, and each collection would visit them all
         build(options.folder.resolve(), is_required=bool(choice))
 
 
