@@ -393,6 +393,7 @@ class Reply:
     """The response; None sends no bytes, as for acks=0."""
 
 
+@hot
 @value
 class Ask:
     """Send a request to another node: `rafka.net.peers` keeps the connections. Answered by Answered or Unanswered.

@@ -176,6 +176,7 @@ class Requested:
     """A request of rafka.core.api."""
 
 
+@hot
 @value
 class Answered:
     """The response to an Ask, with the version in which it came."""

@@ -261,6 +261,7 @@ class Outbox:
                 raise
         return True
 
+    @hot
     def ask(
         self,
         asker: Asker,
@@ -278,6 +279,7 @@ class Outbox:
         self.effects.append(Ask(to[0], to[1], lane, request, token, timeout_ms, listener, login))
         return token
 
+    @hot
     def answer(self, event: PeerEvent, now: Now) -> None:
         """Hand a peer's response to the sender of the request."""
         asker = self.askers.pop(event.token)

@@ -84,6 +84,7 @@ class Account:
             self.usage += work_ns
             work_class.usage += work_ns * _WEIGHT_MAX // work_class.weight
 
+    @hot
     def submit(self, step: WorkStep, now: Now) -> None:
         """Run a step now if the turn has room, and otherwise when it is this account's turn."""
         if self.scheduler.has_room:

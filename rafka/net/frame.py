@@ -61,6 +61,7 @@ class Frames:
         self.is_mid_frame = False
         """Whether a frame is incomplete. A peer that stops here is slow or hostile."""
 
+    @hot
     def limit(self, frame_bytes_max: int, setting: str = "socket.request.max.bytes") -> None:
         """Change the limit for the frames that have not begun."""
         self._frame_bytes_max = frame_bytes_max

@@ -88,6 +88,7 @@ class PeerLimits:
     backoff_ms_max: int = 1_000
 
 
+@hot
 @mutable
 class _Lane:
     """One address and lane, and its connection if there is one."""
@@ -116,6 +117,7 @@ class _Lane:
     """The credentials that its requests carry, if they go to another cluster."""
 
     @property
+    @hot
     def is_ready(self) -> bool:
         """Whether requests may be sent."""
         return self.conn != NO_CONNECTION and self.session.is_ready and not self.wants_ucx
@@ -168,6 +170,7 @@ class Peers:
 
     # ---- the machine ---------------------------------------------------------------------------------
 
+    @hot
     def ask(self, ask: Ask, now: Now) -> None:
         """Queue a request of the node."""
         lane = self._lane((ask.host, ask.port, ask.lane), now)
@@ -187,12 +190,13 @@ class Peers:
         lane.active = now.mono
         lane.waiting.append(ask)
         self._asked[ask.token] = lane
-        self._timeouts.start(_ticket(ask.token), now.mono, ask.timeout_ms)
+        self._timeouts.start(Ticket(ask.token), now.mono, ask.timeout_ms)
         if lane.conn == NO_CONNECTION:
             self._dial(lane, ask.listener, now)
         elif lane.is_ready:
             self._send(lane, now)
 
+    @hot
     def handle(self, event: Dialled | Received | Filled | Disconnected, now: Now) -> list[PeerEvent]:
         """Handle an event of an outgoing connection. Return the results of the requests that it completes."""
         lane = self._conns.get(event.conn)
@@ -227,6 +231,7 @@ class Peers:
             assert isinstance(key, tuple)
             self._close(self.lanes[key], f"not ready within {self.limits.setup_ms_max} ms", now)
 
+    @hot
     def drain(self) -> list[Effect]:
         """Remove and return the effects, with one Send per connection."""
         for conn, lane in self._sendable.items():
@@ -299,6 +304,7 @@ class Peers:
 
     # ---- connections ---------------------------------------------------------------------------------
 
+    @hot
     def _lane(self, key: LaneKey, now: Now) -> _Lane:
         lane = self.lanes.get(key)
         if lane is None:
@@ -324,6 +330,7 @@ class Peers:
         self._effect(Dial(conn, host, port, listener, lane.login))
         self._effect(Send(conn, [lane.session.greet()]))
 
+    @hot
     def _needs_login(self, listener: str, lane_name: str) -> bool:
         return listener in self.logins and lane_name != SASL_PROBE.lane
 
@@ -387,6 +394,7 @@ class Peers:
 
     # ---- requests and responses ----------------------------------------------------------------------
 
+    @hot
     def _send(self, lane: _Lane, now: Now) -> None:
         """Send waiting requests, up to the in-flight limit."""
         if (self.logins or lane.login is not None) and lane.waiting and lane.session.is_expiring(now.mono):
@@ -408,6 +416,7 @@ class Peers:
             self._sendable[lane.conn] = lane
             self.has_effects = True
 
+    @hot
     def _received(self, lane: _Lane, event: Received | Filled, now: Now) -> None:
         session = lane.session
         frames = session.frames
@@ -416,12 +425,7 @@ class Peers:
             for frame in complete_frames:
                 self._answered(lane, frame, now)
         except RemoteProtocolError as error:
-            name = "login refused" if isinstance(error, LoginRefused) else "protocol violation"
-            is_same_failure = lane.failures > 0 and lane.failed == f"{name}: {error}"
-            is_repeated_refusal = isinstance(error, LoginRefused) and is_same_failure
-            if not is_repeated_refusal:
-                self._note("warning", name, lane, reason=str(error))
-            self._close(lane, f"{name}: {error}", now)
+            self._violated(lane, error, now)
             return
         if lane.key[2] == SASL_PROBE.lane and lane.is_ready:
             self._close(lane, "the probe is answered", now)
@@ -432,26 +436,38 @@ class Peers:
             if buffer is not None:
                 self._effect(Fill(lane.conn, buffer))
 
+    @hot
     def _answered(self, lane: _Lane, frame: memoryview, now: Now) -> None:
         """Handle one response: a step of the connection's setup, or the answer to the oldest request in flight."""
         was_ready, was_logged_in = lane.is_ready, lane.session.is_ready
         version, body = lane.session.response(frame)
         lane.active = now.mono
-        if not was_ready:
-            if was_logged_in:
-                self._choose_transport(lane, body)
-            elif not lane.is_ready:
-                self._effect(Send(lane.conn, [_setup_request(lane.session)]))
-                return
-            # Kafka allows only one ApiVersions before a login, so the setup's response answers the probes too.
-            while lane.key[2] == SASL_PROBE.lane and lane.waiting:
-                self._complete(lane.waiting.popleft(), version, body)
-            self._alarms.clear(lane.key)
-            if lane.failures:
-                self._note("info", "peer reached", lane, failures=lane.failures)
-            lane.failures = 0
+        if was_ready:
+            self._complete(lane.in_flight.popleft(), version, body)
+        else:
+            self._continue_setup(lane, version, body, was_logged_in=was_logged_in)
+
+    def _violated(self, lane: _Lane, error: RemoteProtocolError, now: Now) -> None:
+        name = "login refused" if isinstance(error, LoginRefused) else "protocol violation"
+        is_same_failure = lane.failures > 0 and lane.failed == f"{name}: {error}"
+        is_repeated_refusal = isinstance(error, LoginRefused) and is_same_failure
+        if not is_repeated_refusal:
+            self._note("warning", name, lane, reason=str(error))
+        self._close(lane, f"{name}: {error}", now)
+
+    def _continue_setup(self, lane: _Lane, version: int, body: Message, *, was_logged_in: bool) -> None:
+        if was_logged_in:
+            self._choose_transport(lane, body)
+        elif not lane.is_ready:
+            self._effect(Send(lane.conn, [_setup_request(lane.session)]))
             return
-        self._complete(lane.in_flight.popleft(), version, body)
+        # Kafka allows only one ApiVersions before a login, so the setup's response answers the probes too.
+        while lane.key[2] == SASL_PROBE.lane and lane.waiting:
+            self._complete(lane.waiting.popleft(), version, body)
+        self._alarms.clear(lane.key)
+        if lane.failures:
+            self._note("info", "peer reached", lane, failures=lane.failures)
+        lane.failures = 0
 
     def _choose_transport(self, lane: _Lane, response: Message) -> None:
         """Take the response to the request for UCX. A node that does not know the field has skipped it."""
@@ -464,6 +480,7 @@ class Peers:
                 "info", "connection stays on TCP", lane, why="the peer does not offer UCX to this node"
             )
 
+    @hot
     def _complete(self, ask: Ask, version: int, body: Message) -> None:
         self._finish(ask)
         self._answers.append(Answered(ask.token, version, body))
@@ -487,9 +504,10 @@ class Peers:
         self._finish(ask)
         self._answers.append(Unanswered(ask.token, reason))
 
+    @hot
     def _finish(self, ask: Ask) -> None:
         del self._asked[ask.token]
-        self._timeouts.finish(_ticket(ask.token))
+        self._timeouts.finish(Ticket(ask.token))
 
     def _effect(self, effect: Effect) -> None:
         self._effects.append(effect)
@@ -506,10 +524,6 @@ def _setup_request(session: ClientSession) -> bytes:
         return session.login_request()
     request = ApiVersionsRequest(client_software_name="rafka", client_software_version="node", transport=UCX)
     return session.send(request, version=TAGGED_VERSION)
-
-
-def _ticket(token: Token) -> Ticket:
-    return Ticket(token)
 
 
 def _label(lane: _Lane) -> str:

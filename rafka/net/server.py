@@ -315,6 +315,7 @@ class Server(Generic[W]):
             connection.active = self._now.mono
             connection.change_pause_reasons(self._effects, remove=MUTED, add=MUTED if mute.is_muted else 0)
 
+    @hot
     def _of_peer(self, event: Dialled | Received | Filled | Disconnected, now: Now) -> None:
         """Handle an event of a peer connection; ignore one of a closed client connection."""
         if event.conn >= 0:

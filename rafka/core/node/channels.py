@@ -14,11 +14,13 @@ from rafka.core.machine import Address, Asker, Outbox
 from rafka.core.message import Message
 from rafka.core.shape import value
 from rafka.core.types import Token
+from rafka.speedups import hot
 
 CONTROLLER: Final = CONTROLLER_PEER
 INTER_BROKER: Final = BROKER_PEER
 
 
+@hot
 @value
 class Channel:
     """One kind of traffic between nodes."""
@@ -32,6 +34,7 @@ class Channel:
     backoff_ms: int = 0
     """The delay before the first retry; 0 if there is no retry, or if a setting determines the delay."""
 
+    @hot
     def send(
         self, out: Outbox, sender: Asker, to: Address, request: Message, timeout_ms: int | None = None
     ) -> Token:

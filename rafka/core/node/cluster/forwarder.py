@@ -39,6 +39,7 @@ from rafka.core.node.routing.forward_errors import unanswered
 from rafka.core.shape import field, mutable
 from rafka.core.time_units import MS
 from rafka.core.types import ConnId, MonoNs, Now, Token, request_id
+from rafka.speedups import hot
 
 TIMEOUT_MS: Final = channels.ENVELOPES.timeout_ms
 FIRST_CONN: Final = ConnId(-(1 << 62))
@@ -67,6 +68,7 @@ class _Enveloped:
     correlation: int
 
 
+@hot
 @mutable(repr=False)
 class Forwarder:
     """Both sides of forwarding: a broker sends envelopes, and a controller unwraps and answers them."""
@@ -251,6 +253,7 @@ class Forwarder:
         self._enveloped[conn] = _Enveloped(event, key, version, header.correlation_id)
         return Requested(conn, header.correlation_id, key, version, header.client_id, body)
 
+    @hot
     def wrapped(self, effects: list[Effect]) -> list[Effect]:
         """Wrap the responses to enveloped requests. All effects of the node pass through here."""
         if not self._enveloped:

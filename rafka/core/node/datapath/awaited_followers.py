@@ -16,11 +16,13 @@ from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.time_units import MS, SECOND
 from rafka.core.types import Now, Ticket
+from rafka.speedups import hot
 
 AWAITED_NS: Final = SECOND
 SOON_NS: Final = 20 * MS
 
 
+@hot
 @mutable(repr=False)
 class AwaitedFollowers:
     """The followers whose fetches wait at most SOON_NS."""
@@ -47,6 +49,7 @@ class AwaitedFollowers:
             ):
                 self.retry(parked.ticket)
 
+    @hot
     def shorten_wait(self, fetch: DelayedFetch, now: Now) -> None:
         """Shorten the wait of a follower's fetch that is about to be parked, if the follower is awaited."""
         is_awaited = now.mono < self._until_ns.get(fetch.replica_id, 0)

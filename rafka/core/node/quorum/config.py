@@ -9,6 +9,7 @@ from rafka.core.raft.settings import RaftSettings
 from rafka.core.raft.voters import NO_VOTERS, ReplicaKey, Voter, VoterEndpoint, VoterSet
 from rafka.core.shape import value
 from rafka.core.types import File, Uuid
+from rafka.speedups import hot
 
 METADATA_TOPIC: Final = "__cluster_metadata"
 METADATA_TOPIC_ID: Final = Uuid(bytes(15) + b"\1")
@@ -40,6 +41,7 @@ def alone(cluster_id: str, node_id: int, directory_id: Uuid) -> QuorumConfig:
     return QuorumConfig(cluster_id, key, VoterSet([Voter(key)]))
 
 
+@hot
 def is_replica_fetch(event: Requested) -> bool:
     """Whether a Fetch is that of a replica of the metadata log."""
     body = event.body

@@ -265,6 +265,12 @@ class ReplicaFetcher:
     """The rest of the partition at which the last step has ended, if it has not appended all its records."""
     _share: int = BATCHES_A_STEP
     """The units of work that are left in this step; see BATCHES_A_STEP."""
+    _account: Account = field(init=False)
+    """The scheduler's queue in which the steps of a response wait for replication's share of the thread."""
+
+    def __attrs_post_init__(self) -> None:
+        scheduler = self.out.scheduler
+        self._account = scheduler.task(f"copying from broker {self.leader_id}", scheduler.replication)
 
     # ---- partitions ----------------------------------------------------------------------------------
 
@@ -293,6 +299,7 @@ class ReplicaFetcher:
 
     # ---- requests ------------------------------------------------------------------------------------
 
+    @hot
     def tick(self, now: Now) -> None:
         """Go on with the last response, or send a Fetch if one is due. Called once per turn."""
         if self._is_appending:
@@ -376,11 +383,9 @@ class ReplicaFetcher:
         if following is None or not following.is_ready:
             return None
         quota = partition.log.config.follower_quota
-        if (
-            quota is not None
-            and previous_entry is not None
-            and self._told.get(previous_entry.key) == previous_entry.told
-        ):
+        if quota is None:
+            return following
+        if previous_entry is not None and self._told.get(previous_entry.key) == previous_entry.told:
             # The leader's session has this position, and omits a partition that has no new records.
             following.fetched_nothing(previous_entry.offset, now)
         until = self.throttle.spent_until(quota, partition.index, now)
@@ -436,6 +441,7 @@ class ReplicaFetcher:
 
     # ---- responses -----------------------------------------------------------------------------------
 
+    @hot
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Handle the leader's response, or the failure of the request."""
         self.is_asked = self._must_interrupt = False
@@ -468,12 +474,6 @@ class ReplicaFetcher:
     @hot
     def _is_appending(self) -> bool:
         return self._remainder is not None or bool(self._unread)
-
-    @property
-    def _account(self) -> Account:
-        """The scheduler's queue in which the steps of a response wait for replication's share of the thread."""
-        scheduler = self.out.scheduler
-        return scheduler.task(f"copying from broker {self.leader_id}", scheduler.replication)
 
     @hot
     def _read_on(self, now: Now) -> None:
