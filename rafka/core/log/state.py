@@ -435,6 +435,7 @@ class LogState:
 
     # ---- changes -------------------------------------------------------------------------------------
 
+    @hot
     def track_transactions(self) -> LogTransactions:
         """Return the state of transactions, which the log keeps from now on."""
         if self.transactions is None:

@@ -16,8 +16,10 @@ from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record
 from rafka.core.record.marker import TransactionMarker, marker_of
 from rafka.core.record.reader import rows_of
+from rafka.speedups import hot
 
 
+@hot
 class LogTransactions:
     """The open, recently ended and aborted transactions of one log."""
 
@@ -40,6 +42,7 @@ class LogTransactions:
         self.stable_batch: BatchLocation | None = None
         """The batch at a recent last stable offset, if a lookup was needed to find it (`read/offsets.py`)."""
 
+    @hot
     def update(self, batch: memoryview, header: Header, offset: int) -> None:
         """Note a transactional batch that now has its offset."""
         producer_id = header.producer_id
@@ -58,16 +61,19 @@ class LogTransactions:
                     producer_id, first_offset, offset, next(iter(self.open.values()), offset + 1)
                 )
 
+    @hot
     def stable_offset(self, high_watermark: int) -> int:
         """Return the last stable offset: every transaction that begins below it has a marker below
         `high_watermark`.
         """
-        stable_offset = min(next(iter(self.open.values()), high_watermark), high_watermark)
+        oldest_open: int = next(iter(self.open.values()), high_watermark)
+        stable_offset = min(oldest_open, high_watermark)
         for marker_offset, _, first_offset in self.ended:
             if first_offset < stable_offset and marker_offset >= high_watermark:
                 stable_offset = first_offset
         return stable_offset
 
+    @hot
     def settle(self, offset: int) -> None:
         """Forget where the transactions began whose markers are below `offset`."""
         ended = self.ended
@@ -87,6 +93,7 @@ class LogTransactions:
         self.aborted.truncate(offset)
 
 
+@hot
 def _marker_in(batch: memoryview, header: Header) -> TransactionMarker | None:
     """Return the marker of a control batch; None if Kafka's cleaner has emptied it, or it is of another kind."""
     try:

@@ -22,6 +22,7 @@ from rafka.core.metadata.image import NO_LEADER, Image
 from rafka.core.node import channels
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now, Ticket, Token
+from rafka.speedups import hot
 
 LOCAL_CONN: Final = ConnId(-(1 << 62) - 1)
 """The virtual connection of local requests. Its id is below those of the forwarder's virtual connections."""
@@ -40,6 +41,7 @@ _CHANNELS: Final = {
 }
 
 
+@hot
 @mutable(repr=False)
 class BrokerClient:
     """The client through which one node sends requests to brokers, itself included."""
@@ -128,6 +130,7 @@ class BrokerClient:
         for ticket in self._timeouts.pop_due(now.mono):
             self._results.append(Unanswered(Token(ticket), f"no answer within {LOCAL_TIMEOUT_MS} ms"))
 
+    @hot
     def _take_replies(self) -> None:
         """Turn the replies to local requests into results, and remove them from the outgoing effects."""
         others: list[Effect] = []

@@ -104,6 +104,7 @@ class Partitions:
         partitions = self._by_name.get(topic) if isinstance(topic, str) else self._by_id.get(Uuid(topic))
         return None if partitions is None else partitions.get(index)
 
+    @hot
     def find(self, topic: str, index: int) -> Partition | None:
         """Return one partition."""
         partitions = self._by_name.get(topic)
@@ -191,6 +192,7 @@ class Partitions:
             log.config = config
             partition.policy = policy
 
+    @hot
     def append(self, partition: Partition, batches: Sequence[Batch], now: Now) -> int:
         """Append batches that the node has built; return the first record's offset."""
         log = partition.log

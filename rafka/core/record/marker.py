@@ -11,12 +11,14 @@ from struct import Struct
 from rafka.core.record.batch import CONTROL, TRANSACTIONAL, Header, batch_of_pairs
 from rafka.core.record.builder import Record
 from rafka.core.shape import value
+from rafka.speedups import hot
 
 _ABORT, _COMMIT = 0, 1
 _key = Struct(">hh")
 _value = Struct(">hi")
 
 
+@hot
 @value
 class ProducerIdAndEpoch:
     """The producer of a transaction."""
@@ -25,6 +27,7 @@ class ProducerIdAndEpoch:
     epoch: int
 
 
+@hot
 @value
 class TransactionMarker:
     """The commit or abort of a transaction in one partition."""
@@ -49,6 +52,7 @@ def build_marker(marker: TransactionMarker, timestamp: int) -> bytearray:
     return batch_of_pairs([pair], timestamp, TRANSACTIONAL | CONTROL, producer.producer_id, producer.epoch)
 
 
+@hot
 def marker_of(header: Header, record: Record) -> TransactionMarker | None:
     """Decode the record of a control batch; None if it is of another type or too short."""
     key, content = record.key or b"", record.value or b""

@@ -456,6 +456,7 @@ def after(buffers: Sequence[Buffer], count: int) -> list[Buffer]:
     return rest
 
 
+@hot
 def read_some(fd: int, length: int, position: int) -> bytes:
     """Read up to `length` bytes; fewer only at the end of the file."""
     data = pread(fd, length, position)

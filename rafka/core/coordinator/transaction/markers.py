@@ -24,12 +24,14 @@ from rafka.core.message import Message
 from rafka.core.metadata.image import NO_LEADER, Image
 from rafka.core.time_units import MS, SECOND
 from rafka.core.types import MonoNs, Now
+from rafka.speedups import hot
 
 BACKOFF_NS: Final = Backoff(10 * MS, SECOND)
 _FINAL_CODES: Final = (ErrorCode.NONE, ErrorCode.INVALID_PRODUCER_EPOCH)
 """A partition that has seen a later epoch of the producer will never take the marker."""
 
 
+@hot
 def partition_leader(image: Image, partition: TxnPartition) -> int | None:
     """Return a partition's leader or NO_LEADER; None if there is no such partition."""
     topic, index = image.topic(partition[0]), partition[1]
@@ -38,6 +40,7 @@ def partition_leader(image: Image, partition: TxnPartition) -> int | None:
     )
 
 
+@hot
 class PendingMarkers:
     """The markers that one prepared transaction has yet to write, and the retries for them."""
 
@@ -75,6 +78,7 @@ class PendingMarkers:
             leader: self._request(partitions, coordinator_epoch) for leader, partitions in by_leader.items()
         }
 
+    @hot
     def answered(
         self, node_id: int, request: WriteTxnMarkersRequest, response: Message | None, now: Now
     ) -> None:

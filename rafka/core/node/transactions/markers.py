@@ -28,11 +28,13 @@ from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, buil
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import mutable, value
 from rafka.core.types import Now, Ticket
+from rafka.speedups import hot
 
 MARKER_TIMEOUT_MS: Final = 5_000
 """How long a response waits for its markers. It is short, because the coordinator's later requests wait behind it."""
 
 
+@hot
 @mutable
 class _DelayedMarkers:
     """A WriteTxnMarkers request whose response waits for `missing` markers to be committed."""
@@ -58,6 +60,7 @@ class _BuiltMarker:
         return cls(requested, marker, build_marker(marker, now.wall))
 
 
+@hot
 @mutable
 class _MarkerAppend:
     """The `CommitWaiter` of one marker. Its partition calls `committed` or `lost`, and `result` gets the outcome."""
@@ -66,9 +69,11 @@ class _MarkerAppend:
     request: _DelayedMarkers
     result: WritableTxnMarkerPartitionResult
 
+    @hot
     def committed(self, now: Now) -> None:
         self.lost(ErrorCode.NONE, now)
 
+    @hot
     def lost(self, code: ErrorCode, now: Now) -> None:
         request, purgatory = self.request, self.handler.purgatory
         if purgatory.find(request.ticket) is not None:
@@ -78,6 +83,7 @@ class _MarkerAppend:
                 self.handler.respond(request, now)
 
 
+@hot
 @mutable(repr=False)
 class MarkerHandler:
     """Serves WriteTxnMarkers over the node's partitions."""
@@ -114,6 +120,7 @@ class MarkerHandler:
         """Send a response. Markers that are not committed yet have REQUEST_TIMED_OUT in it."""
         self.coordinators.out.effects.append(delayed.reply)
 
+    @hot
     def _append(
         self, built: _BuiltMarker, topic: str, index: int, delayed: _DelayedMarkers, now: Now
     ) -> WritableTxnMarkerPartitionResult:
@@ -147,6 +154,7 @@ class MarkerHandler:
         delayed.missing += 1
         return result
 
+    @hot
     def _refusal(self, partition: Partition, marker: WritableTxnMarker, now: Now) -> ErrorCode | None:
         if marker.producer_id < 0 or marker.producer_epoch < 0:
             return ErrorCode.INVALID_REQUEST
@@ -163,6 +171,7 @@ class MarkerHandler:
         return refusal or _fencing_error(partition.log, marker)
 
 
+@hot
 def _fencing_error(log: Log, marker: WritableTxnMarker) -> ErrorCode | None:
     """Return the error for a marker from an outdated producer epoch or coordinator, if it is one."""
     producer_id, epoch = marker.producer_id, log.producers.epoch_of(marker.producer_id)

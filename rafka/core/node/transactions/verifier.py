@@ -68,6 +68,7 @@ class Verification:
     """The partitions for which the coordinator's answer will count, with their leader epochs."""
 
 
+@hot
 @mutable(repr=False)
 class TransactionVerifier:
     """The verifications of one broker."""
@@ -87,6 +88,7 @@ class TransactionVerifier:
         if len(queue) == 1:
             self._continue(write.transactional_id, now)
 
+    @hot
     def is_verified(self, transactional_id: str, partition: Partition, header: Header) -> bool:
         """Return whether a batch may be appended at once: its transaction is open there, and no earlier write waits."""
         verdict = _verdict_of_log(partition, header.producer_id, header.producer_epoch)
@@ -128,6 +130,7 @@ class TransactionVerifier:
             self._finish(queue.popleft(), {}, now)
         del self._queues[transactional_id]
 
+    @hot
     def _finish(self, write: Verification, verdicts: Mapping[TxnPartition, ErrorCode], now: Now) -> None:
         errors = {}
         for partition in write.partitions:
@@ -144,6 +147,7 @@ class TransactionVerifier:
             _verdict_of_log(partition, producer_id, epoch) is ErrorCode.NONE for partition in write.partitions
         )
 
+    @hot
     def _known(self, partition: Partition, producer: ProducerIdAndEpoch) -> ErrorCode | None:
         """Return the verdict that needs no coordinator, if there is one."""
         code = _verdict_of_log(partition, producer.producer_id, producer.epoch)

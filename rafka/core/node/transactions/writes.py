@@ -27,6 +27,7 @@ from rafka.core.record.validate import BatchRejection
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import mutable
 from rafka.core.types import Now
+from rafka.speedups import hot
 
 if TYPE_CHECKING:
     from rafka.core.node.security.authorization.stage import AuthorizationStage
@@ -101,6 +102,7 @@ class TransactionalWrites:
         return False
 
 
+@hot
 def _transactional_parts(portion: Portion) -> list[tuple[PartitionAppend, Partition, Header]]:
     """Return the parts whose partitions must belong to the transaction."""
     return [
@@ -115,6 +117,7 @@ def _transactional_parts(portion: Portion) -> list[tuple[PartitionAppend, Partit
     ]
 
 
+@hot
 @mutable
 class _WaitingProduce:
     """A Produce that waits for its verification."""
@@ -125,12 +128,14 @@ class _WaitingProduce:
     """The result of `_transactional_parts`."""
     producer: ProducerIdAndEpoch
 
+    @hot
     def verified(self, errors: Mapping[Partition, ErrorCode], now: Now) -> None:
         for part, partition, header in self.parts:
             part.rejection = self._rejection(partition, header, errors.get(partition))
         self.handler.refresh(self.portion, now)
         self.handler.serve(self.portion, now)
 
+    @hot
     def _rejection(
         self, partition: Partition, header: Header, code: ErrorCode | None
     ) -> BatchRejection | None:
