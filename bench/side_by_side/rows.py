@@ -67,6 +67,7 @@ APPLICATIONS = [
     application("app-16p", 16, goal=1, cpu_goal=0.5),
     application("app-100p", 100, goal=1, cpu_goal=0.4),
     application("app-1000p", 1000, goal=1, cpu_goal=0.5),
+    application("app-quiet", 100, 1000, goal=1, cpu_goal=0.5),
     application("app-busy", 16, 100_000, goal=1, cpu_goal=0.7, value_bytes=200),
     application("app-zstd", 16, 50_000, goal=1, cpu_goal=0.7, value_bytes=200, codec="zstd"),
     application("app-no-sessions", 100, goal=1, cpu_goal=0.4, has_fetch_sessions=False),
