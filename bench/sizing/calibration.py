@@ -4,7 +4,7 @@ import json
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from bench.sizing.formula import WAKE_UP, Load, SizingError, work_of
+from bench.sizing.formula import Load, SizingError, work_of
 
 MEASUREMENTS = Path(__file__).with_name("measurements.json")
 FIT_ROUNDS = 2000
@@ -99,9 +99,7 @@ def fitted_costs(measurements: list[Measurement]) -> dict[str, float]:
 
 def _work_per_us(measured: Measurement) -> dict[str, float]:
     """Return the work for each µs of measured CPU time. With the right costs, that work would cost exactly 1."""
-    brokers = measured.load.replicas
-    work = work_of(measured.load, brokers)
-    work[WAKE_UP] *= 1 - measured.cores / brokers
+    work = work_of(measured.load, brokers=measured.load.replicas)
     return {kind: amount / (1e6 * measured.cores) for kind, amount in work.items()}
 
 

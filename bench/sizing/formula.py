@@ -19,8 +19,12 @@ UPLOAD_US_PER_MB = 1700
 """An assumption: an upload to the object store costs as much as a measured read from it (1.8 s per GiB)."""
 
 WAKE_UP = "wake-up"
-"""The further work for a request that finds its broker idle. A busy broker serves many requests in one iteration of
-its event loop, and syncs their writes together."""
+"""The further work for a request that finds its broker at rest: a sync of its own, and cold processor caches."""
+WAKE_UP_S = 0.003
+"""The requests that arrive this soon after a wake-up share it, although the broker mostly waits meanwhile.
+
+Of 0.3, 1 and 3 ms, this fits the calibration loads best.
+"""
 
 CPU_TARGET = 0.6
 DISK_TARGET = 0.8
@@ -140,11 +144,12 @@ def traffic_of(load: Load, brokers: int) -> Traffic:
 
 
 def work_of(load: Load, brokers: int) -> dict[str, float]:
-    """Return how much of each kind of work the whole cluster does in one second, if every request is a wake-up."""
+    """Return how much of each kind of work the whole cluster does in one second."""
     traffic = traffic_of(load, brokers)
     megabytes = traffic.stored_bytes / MB
+    requests = traffic.produce_requests + traffic.consumer_fetches + traffic.follower_fetches
     return {
-        WAKE_UP: traffic.produce_requests + traffic.consumer_fetches + traffic.follower_fetches,
+        WAKE_UP: brokers / (brokers / requests + WAKE_UP_S),
         "produce request": traffic.produce_requests,
         "produced batch": traffic.batches,
         "produced record": load.records,
@@ -162,10 +167,7 @@ def cores_of(load: Load, brokers: int, costs_us: dict[str, float]) -> float:
     """Return the CPU seconds that all brokers together use in one second. `costs_us` prices each kind of work."""
     work = work_of(load, brokers)
     upload_us = work["produced MB"] * UPLOAD_US_PER_MB if load.is_tiered else 0
-    unhurried = (sum(amount * costs_us[kind] for kind, amount in work.items()) + upload_us) / 1e6
-    # Only the requests that find a broker idle wake it. This solves: cores = unhurried - wake_ups * cores / brokers.
-    wake_ups = work[WAKE_UP] * costs_us[WAKE_UP] / 1e6
-    return unhurried / (1 + wake_ups / brokers)
+    return (sum(amount * costs_us[kind] for kind, amount in work.items()) + upload_us) / 1e6
 
 
 def broker_memory(load: Load, brokers: int) -> float:
@@ -185,10 +187,8 @@ class Cluster:
     controllers: int
     """The number of separate controllers."""
     traffic: Traffic
-    work_share: float
-    """The share of its core that a broker needs, without wake-ups."""
     busy_share: float
-    """The share of its core that a broker uses, with wake-ups."""
+    """The share of its core that a broker uses."""
     cores: int
     process_bytes: float
     page_cache_bytes: float
@@ -209,12 +209,9 @@ def cluster_for(load: Load, workers: int, costs_us: dict[str, float]) -> Cluster
         brokers = (machines - spare) * workers
         if load.partitions * load.replicas > brokers * REPLICAS_PER_BROKER_MAX:
             continue
-        sizes = (brokers, machines * workers)
-        # Wake-ups become rarer as a broker gets busier, so they take nothing from its reserve.
-        work_share = max(_busy_share(load, size, costs_us | {WAKE_UP: 0}) for size in sizes)
-        if work_share <= CPU_TARGET:
-            busy_share = max(_busy_share(load, size, costs_us) for size in sizes)
-            return _cluster(load, machines, workers, machines - spare, work_share, busy_share)
+        busy_share = max(_busy_share(load, size, costs_us) for size in (brokers, machines * workers))
+        if busy_share <= CPU_TARGET:
+            return _cluster(load, machines, workers, machines - spare, busy_share)
         if brokers >= load.partitions:
             raise SizingError(
                 f"{load.partitions} partitions cannot spread this load: use more, or larger batches"
@@ -230,9 +227,7 @@ def _busy_share(load: Load, brokers: int, costs_us: dict[str, float]) -> float:
     return cores_of(load, useful_brokers, costs_us) / min(brokers, load.partitions)
 
 
-def _cluster(
-    load: Load, machines: int, workers: int, running: int, work_share: float, busy_share: float
-) -> Cluster:
+def _cluster(load: Load, machines: int, workers: int, running: int, busy_share: float) -> Cluster:
     """Divide a load among the machines that are running."""
     traffic = traffic_of(load, running * workers)
     rate = traffic.stored_bytes
@@ -256,7 +251,6 @@ def _cluster(
         workers=workers,
         controllers=3 if machines > 1 and machines * workers > COMBINED_MAX else 0,
         traffic=traffic,
-        work_share=work_share,
         busy_share=busy_share,
         cores=workers + ceil(workers / 4),  # the kernel's threads for disks and the network need cores too
         process_bytes=process_bytes,

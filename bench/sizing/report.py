@@ -16,13 +16,12 @@ def of_cluster(cluster: Cluster) -> str:
     if cluster.controllers:
         machines += f"; and {cluster.controllers} for controllers"
     process_gib, cache_gib = cluster.process_bytes / GIB, cluster.page_cache_bytes / GIB
-    broker_cpu = f"a broker needs {cluster.work_share:.0%} of one, and uses {cluster.busy_share:.0%}"
     received_mb, sent_mb = cluster.received_bytes / MB, cluster.sent_bytes / MB
     rows = {
         "produce requests": f"{traffic.produce_requests:,.0f} a second",
         "batches": f"{traffic.batches:,.0f} a second, of {traffic.stored_bytes / traffic.batches:,.0f} bytes",
         "machines": machines,
-        "cores of each": f"{cluster.cores}; {broker_cpu}",
+        "cores of each": f"{cluster.cores}; a broker uses {cluster.busy_share:.0%} of one",
         "memory of each": f"{process_gib:.1f} GiB for brokers, and {max(cache_gib, 0.1):.1f} GiB of page cache",
         "disk of each": f"{cluster.disk_bytes / GB:,.0f} GB, with {received_mb:,.1f} MB/s of records",
         "network of each": f"{8 * received_mb:,.0f} Mbit/s in, {8 * sent_mb:,.0f} Mbit/s out",

@@ -16,7 +16,7 @@ from bench.sizing.calibration import (
     fitted_costs,
     read_measurements,
 )
-from bench.sizing.formula import CPU_TARGET, WAKE_UP, Load, cluster_for, cores_of, traffic_of, work_of
+from bench.sizing.formula import CPU_TARGET, Load, cluster_for, cores_of, traffic_of, work_of
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGES = "".join(
@@ -71,8 +71,8 @@ def test_disks_and_network_suffice_for_the_machines_that_remain():
     cluster = cluster_for(replace(LOAD, retention_hours=100, groups=2), 1, COSTS_US)
     rate, running = cluster.traffic.stored_bytes, cluster.machines - 1
     assert running >= 3
-    one_fewer = cores_of(replace(LOAD, groups=2), running - 1, COSTS_US | {WAKE_UP: 0}) / (running - 1)
-    assert cluster.work_share <= CPU_TARGET < one_fewer
+    one_fewer = cores_of(replace(LOAD, groups=2), running - 1, COSTS_US) / (running - 1)
+    assert cluster.busy_share <= CPU_TARGET < one_fewer
     assert cluster.sent_bytes * running == pytest.approx(4 * rate)
     assert cluster.disk_bytes * running == pytest.approx(3 * (rate * 360_000 + 60 * 2**30) * 1.005 / 0.8)
 
