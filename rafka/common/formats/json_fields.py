@@ -6,6 +6,7 @@ from typing import Any, TypeVar
 
 from rafka.common.formats.http_error import HttpError
 from rafka.core.config.setting import INT32_MAX
+from rafka.speedups import hot
 
 T = TypeVar("T")
 JsonObject = dict[str, Any]
@@ -19,6 +20,7 @@ _KINDS = {
 _SURROGATE = re.compile("[\ud800-\udfff]")
 
 
+@hot
 def json_object(content: object, about: str, fields: Collection[str] | None = None) -> JsonObject:
     """Return a value that is an object and, if fields are given, has no others. Raises HttpError."""
     if not isinstance(content, dict):
@@ -32,6 +34,7 @@ def json_object(content: object, about: str, fields: Collection[str] | None = No
     return content
 
 
+@hot
 def optional(body: Mapping[str, Any], name: str, kind: type[T]) -> T | None:
     """Return a field of an object; None if it is missing or null. Raises HttpError."""
     content = body.get(name)
@@ -44,6 +47,7 @@ def optional(body: Mapping[str, Any], name: str, kind: type[T]) -> T | None:
     return content
 
 
+@hot
 def required(body: Mapping[str, Any], name: str, kind: type[T]) -> T:
     """Return a field of an object. Raises HttpError."""
     if (content := optional(body, name, kind)) is None:
