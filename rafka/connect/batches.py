@@ -3,14 +3,15 @@
 Users' connectors see a list of records. Rafka's own work on runs, and the list is made only if somebody asks for it.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property
-from typing import Any
+from typing import Any, Protocol, runtime_checkable
 
 import attrs
 
 from rafka.client.offsets import TopicPartition
 from rafka.common.formats.datatypes import DataType
+from rafka.connect.column_loops import AddedRecords
 from rafka.connect.records import ConnectRecord, RecordHeaders
 from rafka.connect.runs import BatchRuns, ConnectRun, Rejections, runs_of
 
@@ -48,38 +49,35 @@ class SourceBatch:
     new_columns: dict[str, list[str]] = attrs.field(factory=dict, kw_only=True)
     """The present columns of those swept tables that lose all their rows because their key has changed."""
     rejected: list[tuple[ConnectRecord, str]] = attrs.field(factory=list)
-    _added: dict[RecordKind, list[Any]] = attrs.field(factory=dict, init=False, repr=False)
-    """The key, value, number and place of each record from `add`, in one flat list. They come after `_records`."""
-    _added_count: int = attrs.field(default=0, init=False, repr=False)
+    _added: AddedRecords = attrs.field(factory=AddedRecords, init=False, eq=False, repr=False)
+    """The records from `add`, which come after `_records`."""
+    add: Callable[..., None] = attrs.field(init=False, eq=False, repr=False)
+    """`AddedRecords.add`, which appends a record without making an object of it."""
+
+    def __attrs_post_init__(self) -> None:
+        self.add = self._added.add
 
     @property
     def records(self) -> list[ConnectRecord]:
-        if self._added:
+        if self._added.count:
             self.records = self.runs().records
         return self._records
 
     @records.setter
     def records(self, records: list[ConnectRecord]) -> None:
-        self._records, self._added, self._added_count = records, {}, 0
+        self._records = records
+        self._added.clear()
 
     @property
     def record_count(self) -> int:
-        return len(self._records) + self._added_count
-
-    def add(self, kind: RecordKind, key: Any, value: Any, place: str = "") -> None:
-        """Append a record without making an object of it."""
-        number = len(self._records) + self._added_count
-        self._added_count += 1
-        try:
-            self._added[kind] += key, value, number, place
-        except KeyError:
-            self._added[kind] = [key, value, number, place]
+        return len(self._records) + self._added.count
 
     def runs(self) -> BatchRuns:
         """Return all records as runs, numbered from 0."""
         runs = runs_of(self._records)
-        for kind, fields in self._added.items():
-            keys, values, numbers, places = (fields[index::4] for index in range(4))
+        for kind, fields in self._added.columns.items():
+            keys, values, indices, places = fields
+            numbers = [len(self._records) + index for index in indices] if self._records else indices
             nothing: list[Any] = [None] * len(numbers)
             runs += ConnectRun(
                 numbers=numbers,
@@ -134,3 +132,21 @@ class SinkBatch:
         """Call `reject` for records of the runs, in their order."""
         for number in sorted(rejected):
             self.reject(self._runs.by_number[number], str(rejected[number]))
+
+
+class NeedsWholeBatch(Exception):
+    """The parts of a batch cannot be written independently of each other."""
+
+
+@runtime_checkable
+class PartwiseSink(Protocol):
+    """A sink with large batches, which can convert each part of one before the next is decoded.
+
+    Decoded records take several times the memory of their bytes, and that memory costs more time than the decoding.
+    """
+
+    def write_parts(self, parts: Iterable[SinkBatch], offsets: Mapping[TopicPartition, range]) -> None:
+        """Do what `write` would do with all parts as one batch, or write nothing and raise NeedsWholeBatch.
+
+        The parts raise that too, in place of any rejection. The worker then calls `write`.
+        """

@@ -15,6 +15,7 @@ from typing import Any, Protocol, Self, TypeAlias, TypeVar
 import attrs
 
 from rafka.common.formats.datatypes import DataType
+from rafka.connect.column_loops import classes_of, has_one_layout, origin_columns
 from rafka.connect.errors import RejectedRecord
 from rafka.connect.records import (
     ConnectRecord,
@@ -28,6 +29,8 @@ from rafka.connect.records import (
 
 Rejections: TypeAlias = dict[int, RejectedRecord]
 """Why records cannot be written, by their numbers."""
+CONSTANT = (None,)
+"""For `split`, a column whose cells are known to be equal."""
 
 
 class Divisible(Protocol):
@@ -99,7 +102,7 @@ class ConnectRun:
 
     def by_class(self) -> list["ConnectRun"]:
         """Make runs of columns whose keys or values may be of several classes."""
-        return split(self, map(type, self.keys), map(type, self.values))
+        return split(self, class_column(self.keys), class_column(self.values))
 
     def rows(self) -> list[dict[str, Any]]:
         """Return each value as fields, like `fields_of`. Raises RejectedRecord."""
@@ -167,6 +170,16 @@ def mapped(function: Callable[[Any], Result], cells: Sequence[Hashable]) -> list
         return [function(cells[0])] * len(cells)
     results = {cell: function(cell) for cell in dict.fromkeys(cells)}
     return list(map(results.__getitem__, cells))
+
+
+def class_column(cells: list[Any]) -> Iterable[Hashable]:
+    """Return the column by which `split` divides a run according to the classes of these cells."""
+    return map(type, cells) if len(classes_of(cells)) > 1 else CONSTANT
+
+
+def layout_column(rows: list[Any]) -> Iterable[Hashable]:
+    """Like `class_column`, for the field names of cells of one class."""
+    return map(tuple, rows) if isinstance(rows[0], dict) and not has_one_layout(rows) else CONSTANT
 
 
 def _groups(count: int, columns: Iterable[Iterable[Hashable]]) -> Sequence[Sequence[int]]:
@@ -260,7 +273,7 @@ def runs_of(records: Sequence[ConnectRecord]) -> list[ConnectRun]:
         whole,
         *(column(records, field) for field in ("topic", "partition", "is_new")),
         *(map(id, column(records, field)) for field in ("key_schema", "value_schema")),
-        *(map(type, cells) for cells in (keys, values, column(records, "dropped_row"))),
+        *map(class_column, (keys, values, column(records, "dropped_row"))),
     )
     for run in runs:
         first = run.first()
@@ -287,15 +300,16 @@ def raw_runs(polled: Sequence[RecordOrigin]) -> list[ConnectRun]:
     """Make runs of the records that a consumer has read, with their bytes. They are numbered from 0."""
     if not polled:
         return []
+    topics, keys, values, headers, timestamps = origin_columns(polled)
     whole = ConnectRun(
         numbers=list(range(len(polled))),
-        keys=column(polled, "key"),
-        values=column(polled, "value"),
-        headers=column(polled, "headers"),
-        timestamps=column(polled, "timestamp"),
+        keys=keys,
+        values=values,
+        headers=headers,
+        timestamps=timestamps,
         origins=list(polled),
     )
-    runs = split(whole, column(polled, "topic"), map(type, whole.keys), map(type, whole.values))
+    runs = split(whole, topics, class_column(keys), class_column(values))
     for run in runs:
         run.topic = run.origins[0].topic
     return runs

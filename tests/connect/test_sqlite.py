@@ -36,6 +36,18 @@ def test_a_null_is_stored_as_null_in_a_column_of_any_type(database, declared):
     assert database.run("SELECT typeof(n), paid FROM t ORDER BY id") == [("null", 1), ("null", 0)]
 
 
+def test_more_rows_than_one_statement_takes_are_each_written_or_rejected(database):
+    database.run("CREATE TABLE t (id BIGINT PRIMARY KEY, n BIGINT CHECK (n >= 0), note TEXT)")
+    harness = harness_of(database, "t")
+    harness.write([row(number, n=number, note="old") for number in range(700)])
+    harness.write(
+        [row(number, n=-1 if number == 400 else 0, note=f"?{number}") for number in range(300, 1000)]
+    )
+    old = {*range(300), 400}
+    assert rows(database, "t") == [(n, n, "old") if n in old else (n, 0, f"?{n}") for n in range(1000)]
+    assert len(harness.dead_letters) == 1
+
+
 def test_new_rows_are_read_exactly_once(database):
     database.run('CREATE TABLE "my %s" (a, b)')
     database.run("""INSERT INTO "my %s" VALUES (1, x'00ff'), (2, 1e999), (3, NULL)""")

@@ -12,7 +12,6 @@ from contextlib import suppress
 from functools import lru_cache, partial
 from itertools import repeat
 from math import inf
-from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 import attrs
@@ -38,6 +37,7 @@ from rafka.connect.records import (
 from rafka.connect.runs import (
     ConnectRun,
     Rejections,
+    class_column,
     convert_runs,
     is_constant,
     mapped,
@@ -154,7 +154,7 @@ def _read_each(form: str, parts: list[bytes]) -> list[Any]:
     """Read keys or values in a format without types. Raises RejectedRecord."""
     if form == "json":
         return from_json_each(parts)
-    if form == "auto" and all(map(bytes.startswith, parts, repeat(b"{"))):
+    if form == "auto" and min(parts).startswith(b"{") and max(parts).startswith(b"{"):  # then all begin so
         with suppress(RejectedRecord):
             return from_json_each(parts)
     return list(map(READERS[form], parts))
@@ -294,13 +294,18 @@ class TopicDecoder:
         keys, key_types = self._read_side(raw.keys, raw.origins, "key", key_format)
         values, value_types = self._read_side(raw.values, raw.origins, "value", self._formats["value"])
         facts = mapped(self._facts_of, raw.headers)
-        headers, links, tables = (list(map(itemgetter(index), facts)) for index in range(3))
+        columns: Iterable[list[Any]] = (
+            ([fact] * len(raw) for fact in facts[0])
+            if is_constant(raw.headers)
+            else map(list, zip(*facts, strict=True))
+        )
+        headers, links, tables = columns
         typings = (key_types, value_types, links, tables)
         runs = []
         for run in split(
             raw.replace(keys=keys, values=values, headers=headers),
-            map(type, keys),
-            map(type, values),
+            class_column(keys),
+            class_column(values),
             *(map(id, cells) for cells in typings if any(cells)),
         ):
             index = bisect_left(raw.numbers, run.numbers[0])

@@ -5,14 +5,17 @@ A *mark* is a stored notice that the pipeline's result may no longer equal its i
 """
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from itertools import groupby
 from operator import attrgetter
+from typing import NoReturn
 
 import attrs
 
 from rafka.client.offsets import TopicPartition
-from rafka.connect.batches import SinkBatch
+from rafka.connect.batches import NeedsWholeBatch, PartwiseSink, SinkBatch
+from rafka.connect.column_loops import size_of
 from rafka.connect.connector import SinkConnector
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError
 from rafka.connect.positions import SinkOffset
@@ -21,13 +24,16 @@ from rafka.connect.runs import BatchRuns, Rejections, without
 from rafka.connect.worker.encoding import encode_batch
 from rafka.connect.worker.other_writers import OtherWriters
 from rafka.connect.worker.policy import closed_afterwards, connecting
-from rafka.connect.worker.ports import SinkInput, SourceOutput, size_of
+from rafka.connect.worker.ports import SinkInput, SourceOutput
 from rafka.connect.worker.source_instance import SourceInstance
+from rafka.connect.worker.task import RunTransform
 from rafka.connect.worker.task_run import TaskRun
 
 POLL_S = 0.2
 DESTINATION_EVERY_S = 10.0
 COPY_RECORDS, COPY_BYTES = 10_000, 8 << 20
+PART_RECORDS = 2000
+"""So many decoded records fit into a processor's cache."""
 CIRCLE = "the pipeline would write to a topic that it reads: name another topic"
 
 
@@ -159,6 +165,44 @@ class _Gathering:
 
     def _write(self, polled: list[RecordOrigin]) -> None:
         """Store the dead letters, then the records, then the group's offsets."""
+        offsets = _covered(polled)
+        counts = None
+        with suppress(NeedsWholeBatch):
+            counts = self._write_parts(polled, offsets), 0
+        written, rejected = counts or self._write_whole(polled, offsets)
+        self.context.ledger.note_write()
+        self._topics.commit({partition: covered.stop for partition, covered in offsets.items()})
+        self._run.count(len(polled), written, rejected)
+
+    def _write_parts(self, polled: list[RecordOrigin], offsets: Mapping[TopicPartition, range]) -> int:
+        """Return the number of records written. Raises NeedsWholeBatch."""
+        if (
+            len(polled) <= PART_RECORDS
+            or not isinstance(self.sink, PartwiseSink)
+            or self._run.policy.culprits
+        ):
+            raise NeedsWholeBatch
+        if not all(isinstance(transform, RunTransform) for transform in self._task.transforms):
+            raise NeedsWholeBatch  # another transform may have side effects, so it must not see a record twice
+        counts = []
+
+        def parts() -> Iterator[SinkBatch]:
+            for start in range(0, len(polled), PART_RECORDS):
+                rejected: Rejections = {}
+                runs = self._decode.runs(polled[start : start + PART_RECORDS], rejected)
+                records = BatchRuns(self._task.transformed_runs(runs, rejected).runs)
+                if rejected:
+                    raise NeedsWholeBatch
+                counts.append(len(records))
+                yield SinkBatch(records, {}, _ask_for_whole_batch)
+
+        self.sink.write_parts(parts(), offsets)
+        return sum(counts)
+
+    def _write_whole(
+        self, polled: list[RecordOrigin], offsets: Mapping[TopicPartition, range]
+    ) -> tuple[int, int]:
+        """Return the numbers of records written and rejected."""
         task = self._run.task
         topics = self._topics
         letters: list[EncodedRecord] = []
@@ -173,17 +217,18 @@ class _Gathering:
 
         if letters:
             topics.set_aside(letters)
-        offsets = _covered(polled)
         self.sink.write(SinkBatch(records, offsets, reject))
-        self.context.ledger.note_write()
-        topics.commit({partition: covered.stop for partition, covered in offsets.items()})
         rejected_by_sink = len(letters) - unreadable
         filtered = sum(len(run) for run in records.runs if run.first().dropped_row is not None)
-        self._run.count(len(polled), max(0, len(records) - rejected_by_sink - filtered), len(letters))
+        return max(0, len(records) - rejected_by_sink - filtered), len(letters)
 
     @property
     def waiting(self) -> int:
         return len(self._polled)
+
+
+def _ask_for_whole_batch(_record: ConnectRecord, _reason: str) -> NoReturn:
+    raise NeedsWholeBatch
 
 
 def _covered(polled: list[RecordOrigin]) -> dict[TopicPartition, range]:

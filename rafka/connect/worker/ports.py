@@ -4,7 +4,6 @@ The package `kafka` implements them for a real cluster, and `memory.py` for test
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import groupby
 from typing import Protocol, TypeAlias
 
 from rafka.client.cuts import CaptureState
@@ -12,30 +11,13 @@ from rafka.client.offsets import TopicPartition
 from rafka.common.formats.table_header import TableHeader
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.positions import SinkOffset
-from rafka.connect.records import EncodedRecord, RecordHeaders, RecordOrigin, SourcePositions
-from rafka.connect.runs import ConnectRun, column
+from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions
+from rafka.connect.runs import ConnectRun
 
 OffsetLookup: TypeAlias = Callable[
     [Sequence[TopicPartition]], Mapping[TopicPartition, SinkOffset | int] | None
 ]
 """Called with each new assignment. Returns a sink's own offsets, or None for the group's."""
-
-
-def size_of(records: Sequence[RecordOrigin]) -> int:
-    """Return the bytes of records' keys, values and headers."""
-    return size_of_columns(*(column(records, field) for field in ("key", "value", "headers")))
-
-
-def size_of_columns(
-    keys: Sequence[bytes | None], values: Sequence[bytes | None], all_headers: Sequence[RecordHeaders]
-) -> int:
-    """Like `size_of`."""
-    size = sum(map(len, filter(None, keys))) + sum(map(len, filter(None, values)))
-    for headers, equal_ones in groupby(all_headers):
-        count = len(list(equal_ones))
-        for name, content in headers:
-            size += count * (len(name) + len(content or b""))
-    return size
 
 
 class SourceOutput(Protocol):

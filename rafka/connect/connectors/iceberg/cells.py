@@ -19,6 +19,7 @@ from pyiceberg import types as ice
 from rafka.common.formats.datatypes import DataType, UnionValue
 from rafka.common.formats.strict_json import ExactFloat, JsonText
 from rafka.connect import FatalError, RejectedRecord
+from rafka.connect.column_loops import classes_of
 from rafka.connect.connectors.iceberg.evolution import type_name
 from rafka.connect.connectors.iceberg.times import TIME_MS, TimeRules
 from rafka.connect.connectors.s3.arrow import NOT_FINITE, ArrowWriting, arrow_writing, cell_text
@@ -168,7 +169,7 @@ def column_array(
 
     In that case, the index of each bad cell is added to `misfits` with the reason.
     """
-    writing, classes = _writing(field.field_type, field.name, times), set(map(type, cells))
+    writing, classes = _writing(field.field_type, field.name, times), classes_of(cells)
     if not (field.required and type(None) in classes):
         with suppress(*CELL_ERRORS):
             if classes - {type(None)} <= UNCONVERTED.get(type(field.field_type), set()):

@@ -12,8 +12,9 @@ from pyiceberg import types as ice
 from rafka.common.formats.datatypes import DataType, struct_type
 from rafka.common.formats.table_header import table_header
 from rafka.connect import FatalError, RejectedRecord, SinkBatch, to_bytes
+from rafka.connect.column_loops import field_columns
 from rafka.connect.connectors.iceberg.cells import column_array
-from rafka.connect.connectors.iceberg.evolution import SchemaWidener
+from rafka.connect.connectors.iceberg.evolution import FIELDS_MAX, SchemaWidener
 from rafka.connect.connectors.iceberg.header_types import applicable_types
 from rafka.connect.connectors.iceberg.times import TimeRules
 from rafka.connect.records import RecordHeaders, to_json_each
@@ -43,6 +44,7 @@ RECORD_COLUMNS = struct_type(
 )
 """The columns for a record's Kafka metadata. They need their prefix, since Iceberg reserves `_partition`."""
 KEY_VALUE = struct_type({"value": DataType("bytes")})
+CELLS_MAX = 4 << 20
 
 
 class IcebergRows(NamedTuple):
@@ -61,6 +63,13 @@ def _has_table_header(headers: RecordHeaders) -> bool:
     return table_header(headers) is not None
 
 
+def _without_own_names(run: ConnectRun) -> list[ConnectRun]:
+    """Raise RejectedRecord if a row has a field that is named like one of RECORD_COLUMNS."""
+    if clashing := set[str]().union(*run.values) & RECORD_COLUMNS.by_name.keys():
+        raise RejectedRecord(f"its field {min(clashing)} has the name of the sink's own column")
+    return [run]
+
+
 class RowMaker:
     """Converts the records of one batch into rows, and rejects those that do not fit the table.
 
@@ -76,6 +85,8 @@ class RowMaker:
         self._times = times
         rejected: Rejections = {}
         self._take(convert_runs(self._as_rows, batch.runs, rejected))
+        if self._fields is None or not self._fields.keys().isdisjoint(RECORD_COLUMNS.by_name):
+            self._take(convert_runs(_without_own_names, self._runs, rejected))
         batch.reject_numbers(rejected)
 
     def _as_rows(self, run: ConnectRun) -> list[ConnectRun]:
@@ -86,14 +97,14 @@ class RowMaker:
             rows = [{}] * len(run) if run.has_tombstones else run.rows()
         keys = column(run.keys, "text") if isinstance(run.keys[0], PrimaryKey) else run.keys
         keys = to_json_each(keys) if isinstance(keys[0], dict) else list(map(to_bytes, keys))
-        if clashing := set[str]().union(*rows) & RECORD_COLUMNS.by_name.keys():
-            raise RejectedRecord(f"its field {min(clashing)} has the name of the sink's own column")
         return [run.replace(keys=keys, values=rows)]
 
     def _take(self, runs: list[ConnectRun]) -> None:
         """Make these the runs to write. A record's index is its place in their order."""
         self._runs = runs
         self._rows: list[dict[str, Any]] = self._column(attrgetter("values"))
+        self._fields = field_columns(self._rows, min(FIELDS_MAX, CELLS_MAX // max(1, len(self._rows))))
+        """The cells of each field; None if the rows have so many names that these would take too much memory."""
 
     def _column(self, of_run: Callable[[ConnectRun], Iterable[Any]]) -> list[Any]:
         return in_order(self._runs, list(map(of_run, self._runs)))
@@ -133,15 +144,18 @@ class RowMaker:
         return arrays
 
     def _cells(self, name: str) -> list[Any]:
-        return list(map(dict.get, self._rows, repeat(name)))
+        if self._fields is None:
+            return list(map(dict.get, self._rows, repeat(name)))
+        return self._fields.get(name) or [None] * len(self._rows)
 
     def _record_cells(self) -> dict[str, list[Any]]:
         origins = self._column(attrgetter("origins"))
+        times = self._column(attrgetter("timestamps"))
         cells = (
             self._column(lambda run: [run.topic] * len(run)),
             column(origins, "partition"),
             column(origins, "offset"),
-            [None if time_ms == -1 else time_ms for time_ms in self._column(attrgetter("timestamps"))],
+            [None if time_ms == -1 else time_ms for time_ms in times] if -1 in times else times,
             self._column(attrgetter("keys")),
             self._column(lambda run: mapped(_header_cell, run.headers)),
         )
@@ -151,7 +165,7 @@ class RowMaker:
         """Whether each field has a primitive column, which only a declared type could change."""
         primitive = {field.name for field in table.fields if field.field_type.is_primitive}
         is_untyped = {run.value_schema for run in self._runs} == {None}
-        return is_untyped and primitive.issuperset(chain.from_iterable(self._rows))
+        return is_untyped and primitive.issuperset(self._fields or chain.from_iterable(self._rows))
 
     def _groups(self, table: ice.StructType) -> list[tuple[DataType | None, list[int]]]:
         """Return each declared type that applies to the table, with the indices of its records."""

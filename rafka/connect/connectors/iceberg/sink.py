@@ -7,14 +7,17 @@ An offset's "history" is two more numbers, by which a restored or mirrored copy 
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
 
+import pyarrow as pa
 from pyiceberg import types as ice
 from pyiceberg.catalog import Catalog
 from pyiceberg.catalog.sql import SqlCatalog
 
 from rafka.client.offsets import TopicPartition
 from rafka.connect import FatalError, RetriableError, SinkBatch, SinkConnector, SinkOffset
+from rafka.connect.batches import NeedsWholeBatch
 from rafka.connect.connectors.iceberg.catalog import catalog_errors, open_catalog
 from rafka.connect.connectors.iceberg.rows import RowMaker
 from rafka.connect.connectors.iceberg.settings import IcebergSinkSettings
@@ -123,10 +126,10 @@ class IcebergSink(SinkConnector):
         ledger = self.context.ledger
         return sorted(offsets, key=lambda offset: not ledger.is_same_history(topic_partition.topic, offset))
 
-    def _advanced(self, batch: SinkBatch) -> dict[str, str]:
+    def _advanced(self, offsets: Mapping[TopicPartition, range]) -> dict[str, str]:
         """Return the properties to commit with a batch. Raises RetriableError if the table has some of it."""
         properties = {}
-        for topic_partition, covered in batch.offsets.items():
+        for topic_partition, covered in offsets.items():
             stored = self._offsets_of(topic_partition)
             new = self.context.ledger.advanced(topic_partition, covered, stored[0] if stored else None)
             of_other_topics = [
@@ -144,21 +147,9 @@ class IcebergSink(SinkConnector):
         return properties
 
     def write(self, batch: SinkBatch) -> None:
-        with catalog_errors():
-            self._table.load()
-        # Fail before any file is written, if another worker has committed these offsets or the table is gone.
-        if self._table.metadata:
-            self._advanced(batch)
-        else:
-            self.context.ledger.check_stored(lambda _: {})
-        settings = self.settings
+        self._load_for(batch.offsets)
         table = self._table
-        maker = RowMaker(
-            batch,
-            settings.column_types(),
-            self._times,
-            is_key_value=settings.mode == "key_value",
-        )
+        maker = self._row_maker(batch)
         for _ in range(ATTEMPTS_MAX):
             metadata = table.metadata
             columns = metadata.schema().as_struct() if metadata else ice.StructType()
@@ -167,13 +158,45 @@ class IcebergSink(SinkConnector):
                 return  # the columns of partition_by may still be unknown
             with catalog_errors():
                 fits_table = rows.columns is columns
-                if fits_table or table.give_columns(rows.columns, settings.partitioning()):
-                    files = table.write_files(rows.data)
-                    table.append(files, lambda: self._advanced(batch))
+                if fits_table or table.give_columns(rows.columns, self.settings.partitioning()):
                     break
                 table.load()
         else:
-            raise RetriableError(f"other writers keep changing the columns of {settings.table}")
+            raise RetriableError(f"other writers keep changing the columns of {self.settings.table}")
+        self._commit(rows.data, batch.offsets)
+
+    def write_parts(self, parts: Iterable[SinkBatch], offsets: Mapping[TopicPartition, range]) -> None:
+        """Implements `PartwiseSink`. A new column needs the whole batch, since all its values decide its type."""
+        self._load_for(offsets)
+        if (metadata := self._table.metadata) is None:
+            raise NeedsWholeBatch
+        columns = metadata.schema().as_struct()
+        converted = []
+        for part in parts:
+            rows = self._row_maker(part).rows_for(columns, metadata.last_column_id)
+            if rows.columns is not columns:
+                raise NeedsWholeBatch
+            converted.append(rows.data)
+        self._commit(pa.concat_tables(converted), offsets)
+
+    def _load_for(self, offsets: Mapping[TopicPartition, range]) -> None:
+        """Load the table. Fail before any file is written, if it has some of these offsets or is gone."""
+        with catalog_errors():
+            self._table.load()
+        if self._table.metadata:
+            self._advanced(offsets)
+        else:
+            self.context.ledger.check_stored(lambda _: {})
+
+    def _row_maker(self, batch: SinkBatch) -> RowMaker:
+        is_key_value = self.settings.mode == "key_value"
+        return RowMaker(batch, self.settings.column_types(), self._times, is_key_value=is_key_value)
+
+    def _commit(self, data: Any, offsets: Mapping[TopicPartition, range]) -> None:
+        """Append an Arrow table that has the table's columns."""
+        with catalog_errors():
+            files = self._table.write_files(data)
+            self._table.append(files, lambda: self._advanced(offsets))
         if len(files) > MANY_FILES:
             self.context.log(f"one commit has {len(files):,} files: the table's partitions may be too fine")
         self._expire()

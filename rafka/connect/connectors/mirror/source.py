@@ -56,6 +56,7 @@ from rafka.connect import (
     UnexplainedError,
 )
 from rafka.connect.cluster import ConnectCluster
+from rafka.connect.column_loops import size_of
 from rafka.connect.connectors.mirror.checkpoints import (
     checkpoint_position,
     look_up_checkpoints,
@@ -66,7 +67,6 @@ from rafka.connect.connectors.mirror.settings import MirrorSettings, matches
 from rafka.connect.connectors.mirror.topics import MirroredTopic, conform, create_copy
 from rafka.connect.pipeline.topics import NAME_RULE, TOPIC_NAME
 from rafka.connect.worker.kafka.positions_topic import stored_positions
-from rafka.connect.worker.ports import size_of
 from rafka.core.errors import ErrorCode
 
 if TYPE_CHECKING:

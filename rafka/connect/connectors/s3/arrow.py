@@ -24,6 +24,7 @@ import pyarrow.parquet as pq
 from rafka.common.formats import temporal
 from rafka.common.formats.datatypes import INTEGER_BITS, DataType, TypeKind, exact_number, struct_type
 from rafka.connect import RejectedRecord
+from rafka.connect.column_loops import classes_of
 from rafka.connect.records import to_json
 from rafka.connect.typed.conversions import (
     SCHEMAS_MAX,
@@ -74,7 +75,7 @@ class ArrowWriting(NamedTuple):
     def array(self, cells: Sequence[Any]) -> Any:
         """Convert values into an Arrow array. Raises ArrowException and any of MISFITS."""
         convert = self.convert
-        classes = set(map(type, cells)) - {NoneType} if convert else set()
+        classes = classes_of(cells) - {NoneType} if convert else set()
         if classes == {UNCHANGED_CLASSES.get(convert)}:
             convert = None
         elif classes == {str} and self.usual_text:

@@ -15,6 +15,7 @@ from rafka.common.formats.datatypes import DataType
 from rafka.common.formats.strict_json import ExactFloat
 from rafka.common.formats.temporal import LIKELY_SECONDS
 from rafka.connect import RejectedRecord
+from rafka.connect.column_loops import classes_of
 from rafka.connect.connectors.s3.arrow import EPOCH, arrow_writing, cell_text
 from rafka.connect.pipeline.fields import all_opened, all_opened_each
 from rafka.connect.records import to_json
@@ -86,7 +87,7 @@ def typed_cells(name: str, cells: list[Any], kind: ParquetType) -> list[Any]:
 
 def _inferred(cells: Sequence[Any]) -> Any:
     """Return a column of the narrowest type that changes none of its values."""
-    kinds = set(map(type, cells)) - {type(None)}
+    kinds = classes_of(cells) - {type(None)}
     if kinds == {str}:
         return pa.array(cells, pa.string())
     numbers = [cell for cell in cells if type(cell) is int] if int in kinds else []

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from functools import partial
 from itertools import accumulate, chain, pairwise, repeat
-from operator import floordiv, itemgetter
+from operator import floordiv
 from typing import Any, Literal, NamedTuple
 
 import attrs
@@ -22,6 +22,7 @@ from rafka.connect import (
     SinkConnector,
     SinkOffset,
 )
+from rafka.connect.column_loops import field_columns
 from rafka.connect.connectors.endpoints import header_text
 from rafka.connect.connectors.s3.arrow import EPOCH
 from rafka.connect.connectors.s3.errors import connector_errors
@@ -38,6 +39,7 @@ from rafka.connect.runs import (
     column,
     convert_runs,
     in_order,
+    layout_column,
     picked,
     split,
 )
@@ -185,7 +187,7 @@ class S3Sink(SinkConnector):
                 column(run.origins, "topic"),
                 column(run.origins, "partition"),
                 map(floordiv, times, repeat(DAY_MS if settings.folders == "day" else HOUR_MS)),
-                map(tuple, values) if isinstance(values[0], dict) else [None],
+                layout_column(values),
             )
 
     def _folder(self, topic: str, hour: int, names: Iterable[Any]) -> str:
@@ -241,9 +243,9 @@ class S3Sink(SinkConnector):
         """Return the Parquet columns of a run, and add their names to `names`. Raises RejectedRecord."""
         if not fields and not self._columns:
             raise RejectedRecord("it has no fields")
-        if len(names.union(fields, metadata)) > COLUMNS_MAX:
+        cells = field_columns(run.values, COLUMNS_MAX)
+        if cells is None or len(names.union(fields, metadata)) > COLUMNS_MAX:
             raise RejectedRecord(f"its fields would give a file more than {COLUMNS_MAX} columns")
-        cells = {name: list(map(itemgetter(name), run.values)) for name in fields}
         to_json_each([cells])  # this shows that each cell can be written
         for name, kind in self.settings.columns.items():
             if kind == "timestamp" and any(map(looks_like_seconds, cells.get(name, ()))):

@@ -17,6 +17,7 @@ from typing import Any
 from rafka.common.formats.datatypes import INTEGER_BITS, DataType, UnionValue
 from rafka.common.formats.strict_json import JsonText
 from rafka.common.formats.temporal import DAY_S, time_text, time_ticks, timestamp_text, timestamp_ticks
+from rafka.connect.column_loops import classes_of
 from rafka.connect.connectors.sql.database import ColumnCells
 from rafka.connect.pipeline.fields import number_of, opened, text_of_field
 from rafka.connect.typed.conversions import json_string
@@ -188,7 +189,7 @@ def column_converter(column: DataType, convert: Callable[[Any], Any]) -> Callabl
             unchanged_classes.add(float)
 
     def converted(cells: ColumnCells) -> ColumnCells:
-        classes = set(map(type, cells))
+        classes = classes_of(cells)
         if classes <= unchanged_classes:
             return cells
         if usual and classes <= {str, NoneType} and _all_match(usual, cells):

@@ -15,7 +15,7 @@ from rafka.connect.connectors.sql.target_table import TargetTable
 from rafka.connect.connectors.sql.wide_keys import WideKey, WideKeyCheck
 from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.records import ConnectRecord, is_row_of_table
-from rafka.connect.runs import BatchRuns, ConnectRun
+from rafka.connect.runs import BatchRuns, ConnectRun, layout_column
 from rafka.connect.settings import suggestion
 from rafka.connect.typed.view_keys import ROW_ID_COLUMN, PrimaryKey, RowId
 
@@ -30,7 +30,7 @@ def key_layouts(keys: list[Any]) -> Iterable[Hashable]:
         return [(tuple(key), id(key.columns)) for key in keys]
     if isinstance(keys[0], RowId):
         return [id(key.columns) for key in keys]
-    return map(tuple, keys) if isinstance(keys[0], dict) else [None]
+    return layout_column(keys)
 
 
 class TableKeys:

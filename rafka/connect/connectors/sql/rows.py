@@ -18,6 +18,7 @@ import attrs
 
 from rafka.common.formats.datatypes import INTEGER_BITS
 from rafka.common.formats.table_header import MOVED_HEADER
+from rafka.connect.column_loops import classes_of
 from rafka.connect.connectors.sql.database import (
     RowAction,
     SqlDatabase,
@@ -36,6 +37,7 @@ from rafka.connect.runs import (
     ConnectRun,
     Rejections,
     convert_runs,
+    layout_column,
     mapped,
     picked,
     split,
@@ -136,7 +138,7 @@ class TableWriter:
         else:
             rows = run.rows()
         flags = mapped(_header_flags, run.headers)
-        return split(RowRun(run, rows), map(tuple, rows), key_layouts(run.keys), flags)
+        return split(RowRun(run, rows), layout_column(rows), key_layouts(run.keys), flags)
 
     def _noted(self, values: RowRun) -> list[RowRun]:
         run = values.run
@@ -244,7 +246,7 @@ class TableWriter:
         ]
         for column in action.key:
             cells = list(map(itemgetter(field_by_column[column]), rows.rows))
-            classes = set(map(type, cells))
+            classes = classes_of(cells)
             if NoneType in classes:
                 if not isinstance(rows.run.keys[0], PrimaryKey):
                     raise RejectedRecord(f"it has no value for the key column {column}")

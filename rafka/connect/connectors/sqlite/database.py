@@ -6,18 +6,22 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from functools import lru_cache, partial
+from itertools import chain, islice
 from math import nan
 from pathlib import Path
 from types import NoneType
 from typing import Any, Literal
 
 from rafka.common.formats.datatypes import INTEGER_BITS, DataType, TypeKind
+from rafka.connect.column_loops import classes_of
 from rafka.connect.connectors.sql.cells import bytes_cell, column_converter
 from rafka.connect.connectors.sql.database import LAYOUT_COLUMN, ColumnCells, NewColumn, RowAction, TableShape
 from rafka.connect.connectors.sql.statements import insertion, key_condition, update_each, update_from
 from rafka.connect.pipeline.fields import text_of_field
 
 BUSY_S = 5.0
+STATEMENT_CELLS = 999
+"""The most parameters of one INSERT, which every build of SQLite allows. Further rows would save little time."""
 STAGING_CACHE_KIB = 64 << 10
 """The page cache for staged tables, and that for the tables which they are compared with. Keys come in any order."""
 TEMPORARY_CODES = (
@@ -54,7 +58,7 @@ def _quickly_bound(cells: ColumnCells) -> ColumnCells:
 
     For each boolean and None, Python looks for an adapter, which takes longer than the rest of a row's INSERT.
     """
-    if {bool, NoneType}.isdisjoint(map(type, cells)):
+    if classes_of(cells).isdisjoint((bool, NoneType)):
         return cells
     return [nan if cell is None else int(cell) if type(cell) is bool else cell for cell in cells]
 
@@ -177,7 +181,7 @@ class SqliteDatabase:
         check = str if self._may_round else _unrounded
 
         def converted(cells: ColumnCells) -> ColumnCells:
-            classes = set(map(type, cells))
+            classes = classes_of(cells)
             if classes <= {float, bool, NoneType} or (classes == {int} and max(map(abs, cells)) < 1 << 63):
                 return cells
             if column.kind == "union":
@@ -192,12 +196,20 @@ class SqliteDatabase:
         return converted
 
     def write(self, action: RowAction, columns: Sequence[ColumnCells]) -> None:
+        rows = zip(*map(_quickly_bound, columns), strict=True)
         if action.is_deletion:
             statement = f"DELETE FROM {self.table(action.table)} WHERE {key_condition(self, action)}"
-        else:
-            statement = f" VALUES ({', '.join(['%s'] * len(columns))}) ".join(insertion(self, action))
-        rows = zip(*map(_quickly_bound, columns), strict=True)
-        self._connection.executemany(_with_question_marks(statement), rows)
+            self._connection.executemany(_with_question_marks(statement), rows)
+            return
+        head, ending = map(_with_question_marks, insertion(self, action))
+        row_text = f"({', '.join('?' * len(columns))})"
+        # A statement with many rows saves the opening of the table for each. A trigger could tell the difference.
+        size = 1 if action.shape.is_ordered else max(1, STATEMENT_CELLS // len(columns))
+        if size > 1 and (count := len(columns[0]) // size):
+            cells = chain.from_iterable(islice(rows, count * size))
+            groups = zip(*[cells] * (size * len(columns)), strict=True)
+            self._connection.executemany(f"{head} VALUES {', '.join([row_text] * size)} {ending}", groups)
+        self._connection.executemany(f"{head} VALUES {row_text} {ending}", rows)
 
     def update(self, action: RowAction, columns: Sequence[ColumnCells]) -> list[int]:
         return update_each(self, action, columns)

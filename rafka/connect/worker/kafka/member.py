@@ -13,6 +13,7 @@ from rafka.client.blocking import Consumer
 from rafka.client.errors import ClientError, CommitFailed
 from rafka.client.offsets import TopicPartition
 from rafka.connect.cluster import ConnectCluster
+from rafka.connect.column_loops import size_of
 from rafka.connect.connector import ConnectorContext
 from rafka.connect.errors import RetriableError
 from rafka.connect.records import RecordOrigin
@@ -20,7 +21,7 @@ from rafka.connect.worker.continuity import InputContinuity, TaskContinuity
 from rafka.connect.worker.kafka.input_topics import InputTopics
 from rafka.connect.worker.kafka.seeking import AssignmentSeeker
 from rafka.connect.worker.kafka.whole_transactions import UnfinishedTransactions
-from rafka.connect.worker.ports import OffsetLookup, size_of
+from rafka.connect.worker.ports import OffsetLookup
 from rafka.connect.worker.retention import with_own_time
 from rafka.connect.worker.task import ConnectTask
 

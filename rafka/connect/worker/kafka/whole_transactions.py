@@ -11,8 +11,8 @@ from typing import Final
 
 from rafka.client.offsets import TopicPartition
 from rafka.client.views import LINEAGE_HEADER
+from rafka.connect.column_loops import size_of
 from rafka.connect.records import RecordOrigin
-from rafka.connect.worker.ports import size_of
 
 HELD_BYTES_MAX: Final = 256 << 20
 """A larger transaction is written in parts. A view commits none that is larger, except when it is replaced."""

@@ -15,10 +15,10 @@ from rafka.client.offsets import LATEST, TopicPartition
 from rafka.client.producer.batches import BatchDelivery
 from rafka.client.protections import look_up_protections, plain_outputs
 from rafka.connect.cluster import ConnectCluster, ensure_topic
+from rafka.connect.column_loops import size_of_columns
 from rafka.connect.errors import FatalError
 from rafka.connect.records import EncodedColumns, EncodedRecord
 from rafka.connect.runs import encoded_columns
-from rafka.connect.worker.ports import size_of_columns
 from rafka.connect.worker.retention import time_bounds
 from rafka.connect.worker.task import LETTER_BYTES_MAX, ConnectTask
 from rafka.core.errors import ErrorCode
