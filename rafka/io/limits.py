@@ -25,13 +25,13 @@ DESCRIPTORS_KEPT = 16
 """Reserved for the ring, listeners, standard streams and directories being synced."""
 
 
-def keep_freed_memory() -> None:
+def keep_freed_memory(block_bytes: int = HEAP_BLOCK_BYTES) -> None:
     """Let glibc reuse the buffers of large requests, instead of returning their pages and faulting them in again.
 
     Once it has freed a mapped block, it takes smaller ones from the heap, and trims the heap only when twice that size
     is free (mallopt(3), "dynamic mmap threshold"). This block's pages are never touched.
     """
-    bytes(HEAP_BLOCK_BYTES)
+    bytes(block_bytes)
 
 
 def raise_descriptor_limit() -> int:

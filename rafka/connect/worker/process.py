@@ -26,12 +26,14 @@ from rafka.connect.pipeline.file import PipelineError, parse_pipeline
 from rafka.connect.worker.runner import run_task
 from rafka.connect.worker.task import WITHHELD, TaskProgress
 from rafka.connect.worker.task_run import TaskRun
-from rafka.io.limits import WORKER_GC, tuned_gc
+from rafka.io.limits import WORKER_GC, keep_freed_memory, tuned_gc
 
 REPORT_S = 0.5
 STOP_S = 20.0
 """The time that a connector has to end. Killing it then loses nothing."""
 ERROR_MAX = 2000
+BATCH_HEAP_BYTES = 16 << 20
+"""About what the encoded records of a batch take, which the next batch needs again."""
 
 
 class _Reporter:
@@ -82,6 +84,7 @@ def _work(orders: dict[str, Any], progress: TaskProgress, commands: BinaryIO) ->
     run = TaskRun(task, context, progress)
     signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=context.stopping.set).start())
     threading.Thread(target=_obey, args=[run, commands], daemon=True).start()
+    keep_freed_memory(BATCH_HEAP_BYTES)
     try:
         with tuned_gc(WORKER_GC):
             run_task(run, orders["instance"])

@@ -40,11 +40,13 @@ from rafka.connect.connectors.sql.chunks import BATCH_BYTES, CELL_BYTES, NEARLY_
 from rafka.connect.connectors.sql.snapshots import GoneRows, delete_all_rows
 from rafka.connect.errors import RejectedRecord
 from rafka.connect.records import ConnectRecord, RecordHeaders
+from rafka.speedups import hot
 
 PLACEHOLDER = "__debezium_unavailable_value"
 OPERATIONS = {"insert": "c", "update": "u", "delete": "d"}
 
 
+@hot
 class WalDecoder:
     """Decodes the messages in `waiting` into batches of records.
 
@@ -82,6 +84,8 @@ class WalDecoder:
         self._message_number = 0
         """The number of messages processed so far, which is also the number of the first waiting one."""
         self._large_values = LargeValueReader(self._capture.catalogue, context.log)
+        self._last_source: tuple[Any, Any, Any] = None, None, None
+        """The transaction and the layout of the last change, and a copy of its envelope's `source`."""
         self._remaining_bytes = 0
         """The bytes that the batch may still take, besides those of the messages."""
 
@@ -103,6 +107,7 @@ class WalDecoder:
             )
         return self._layouts[oid]
 
+    @hot
     def take(self, batch: SourceBatch) -> bool:
         """Add the records of the waiting messages, until the batch is full or one has to wait. Raises FatalError.
 
@@ -115,11 +120,11 @@ class WalDecoder:
         is_continuation = not self.is_between_transactions
         self._remaining_bytes = BATCH_BYTES
         while waiting and self._remaining_bytes > 0:
-            message = waiting[0]
+            message: Any = waiting[0]
             # Tests of the exact class take a fraction of the time of `match`.
             if type(message) is WalChange or type(message) is WalTruncate or type(message) is WalNote:
                 assert self._transaction is not None
-                message_position = (self._transaction.commit_lsn, self._changes_in_transaction + 1)
+                message_position: Any = (self._transaction.commit_lsn, self._changes_in_transaction + 1)
                 if self.partial is None or message_position > self.partial:
                     if type(message) is WalChange:
                         if not self._take_change(message, batch):
@@ -167,9 +172,10 @@ class WalDecoder:
                     # End the batch: the deletion follows it, and would remove later rows too.
                     self._remaining_bytes = 0
 
-    def _take_change(self, change: WalChange, batch: SourceBatch) -> bool:
+    @hot
+    def _take_change(self, change: Any, batch: SourceBatch) -> bool:
         """Add the records of one row change. Return False if the change has to wait for the next batch."""
-        op, oid, old, new, lsn = change
+        op, oid, old, new, lsn = change[:]  # a plain tuple is unpacked much faster
         layout = (self._layouts.get(oid) or self._layout(oid)) if op in self._ops else None
         if layout and layout.labels and new and layout.learn_labels(new):
             del self._layouts[oid]  # so that the record's header has the enum's new order
@@ -177,11 +183,12 @@ class WalDecoder:
                 layout.learn_labels(new)  # the label may have been renamed since
         if layout is None:
             return True
-        before = after = None
+        before: Any = None
+        after: Any = None
         is_moved = False
         headers: RecordHeaders = ()
         if old is not None:
-            if any(old[index] is None for index in layout.key):
+            if None in [old[index] for index in layout.key]:
                 raise keyless_log_error(layout.label, self._context.pipeline)
             before = layout.reader.row(old)
         if new is None:
@@ -198,10 +205,10 @@ class WalDecoder:
             is_moved = update.is_moved
             if not (is_moved or layout.has_whole_old_rows):
                 before = None
-            if any(layout.reader.names[index] not in after for index in update.missing):
+            if [index for index in update.missing if layout.reader.names[index] not in after]:
                 headers = (PARTIAL_HEADER,)
         self._remaining_bytes -= CELL_BYTES * len(layout.reader.names)
-        source = self._source(layout.schema, layout.name, self._transaction, lsn) if self._is_wrapped else {}
+        source = self._change_source(layout, lsn) if self._is_wrapped else {}
         try:
             if is_moved and before and after:
                 layout.records.add_key_change(before, after, source, batch)
@@ -296,22 +303,37 @@ class WalDecoder:
         """Add the records of rows that a snapshot has read."""
         chunk.records.add_snapshot(chunk.rows, self._source(*chunk.name, None, self.lsn), batch)
 
-    def _source(self, schema: str, table: str, begun: WalBegin | None, lsn: int) -> dict[str, Any]:
+    @hot
+    def _change_source(self, layout: Any, lsn: Any) -> dict[str, Any]:
+        """Return `_source` for a change. A table's changes in one transaction differ only in their positions."""
+        transaction, last_layout, source = self._last_source
+        if transaction is not self._transaction or last_layout is not layout:
+            source = self._source(layout.schema, layout.name, self._transaction, lsn)
+            self._last_source = self._transaction, layout, source
+        else:
+            source["sequence"], source["lsn"] = self._sequence(lsn), lsn
+        return dict(source)
+
+    @hot
+    def _sequence(self, lsn: Any) -> str:
+        return f'[null,"{lsn}"]' if self.last_commit is None else f'["{self.last_commit}","{lsn}"]'
+
+    @hot
+    def _source(self, schema: str, table: str, begun: WalBegin | None, lsn: Any) -> dict[str, Any]:
         """Return the field `source` of Debezium's envelope. `begun` is None for the rows of a snapshot."""
-        last_commit = "null" if self.last_commit is None else f'"{self.last_commit}"'
         if begun is not None:
             snapshot = "false"
         elif self._transaction is not None:  # a watermark in the log has released the rows
             snapshot = "incremental"
         else:
             snapshot = "true"
-        time_ns = 1000 * begun.time_us if begun else time.time_ns()
+        time_ns: int = 1000 * begun.time_us if begun else time.time_ns()
         return {
             "connector": "postgresql",
             "name": self._context.pipeline,
             "snapshot": snapshot,
             "db": self._settings.database,
-            "sequence": f'[{last_commit},"{lsn}"]',
+            "sequence": self._sequence(lsn),
             "schema": schema,
             "table": table,
             "ts_ms": time_ns // 1_000_000,

@@ -5,7 +5,7 @@ No read keeps much more than BATCH_BYTES in memory.
 
 import re
 from collections.abc import Sequence
-from typing import NamedTuple, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 from psycopg import pq
 from psycopg.errors import error_from_result
@@ -14,6 +14,7 @@ from rafka.connect.connectors.postgres.connection import literal, quoted, receiv
 from rafka.connect.connectors.postgres.tables import CapturedTable, TableCatalogue
 from rafka.connect.connectors.sql.chunks import BATCH_BYTES, CELL_BYTES
 from rafka.connect.errors import ConnectionBroken
+from rafka.speedups import hot
 
 RowTexts: TypeAlias = list[str | None]
 ESCAPES = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
@@ -45,6 +46,32 @@ def _unescaped(text: str) -> str | None:
     return text.replace("\0", "\\")
 
 
+@hot
+def _take_lines(wire: Any, rows: list[Any], bytes_max: int) -> tuple[int, bool]:
+    """Add the rows of a COPY to a list. Return their size, and whether any were left out."""
+    size_bytes = 0
+    is_cut = False
+    next_line = wire.get_copy_data
+    while True:
+        # This does not block. The size is negative at the end, and 0 if no whole row has arrived yet.
+        size, data = next_line(1)
+        if size < 0:
+            return size_bytes, is_cut
+        if size == 0:
+            receive(wire, 1)
+        elif rows and size_bytes >= bytes_max:
+            is_cut = True
+        else:
+            # A row may be huge, so each form of it replaces the one before.
+            data = str(data[:-1], "utf-8")
+            has_escapes = "\\" in data
+            data = data.split("\t")
+            size_bytes += size + CELL_BYTES * len(data)
+            rows.append(
+                [_unescaped(text) if "\\" in text else text for text in data] if has_escapes else data
+            )
+
+
 def copy_rows(catalogue: TableCatalogue, query: str, bytes_max: int = BATCH_BYTES) -> CopiedRows:
     """Return a query's first rows, up to and including the one that reaches `bytes_max`."""
     wire = catalogue.connection.pgconn
@@ -52,29 +79,10 @@ def copy_rows(catalogue: TableCatalogue, query: str, bytes_max: int = BATCH_BYTE
     while wire.is_busy():
         receive(wire, 1)
     rows: list[RowTexts] = []
-    size_bytes = 0
-    is_cut = False
     first = wire.get_result()
     results = [first] if first else []
-    while first and first.status == pq.ExecStatus.COPY_OUT:
-        # This does not block. The size is negative at the end, and 0 if no whole row has arrived yet.
-        size, data = wire.get_copy_data(1)
-        if size < 0:
-            break
-        if size == 0:
-            receive(wire, 1)
-        elif rows and size_bytes >= bytes_max:
-            is_cut = True
-        else:
-            line = str(data[:-1], "utf-8")
-            del data  # a row may be huge
-            has_escapes = "\\" in line
-            texts = line.split("\t")
-            del line
-            size_bytes += size + CELL_BYTES * len(texts)
-            rows.append(
-                [_unescaped(text) if "\\" in text else text for text in texts] if has_escapes else [*texts]
-            )
+    has_rows = first is not None and first.status == pq.ExecStatus.COPY_OUT
+    size_bytes, is_cut = _take_lines(wire, rows, bytes_max) if has_rows else (0, False)
     for result in (*results, *iter(wire.get_result, None)):
         if result.status == pq.ExecStatus.FATAL_ERROR:
             if not result.error_field(pq.DiagnosticField.SQLSTATE):

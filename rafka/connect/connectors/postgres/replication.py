@@ -17,6 +17,7 @@ from rafka.connect.connectors.postgres.connection import quoted, receive
 from rafka.connect.connectors.postgres.pgoutput import WalCommit, WalMessage, parse_message
 from rafka.connect.connectors.sql.chunks import BATCH_BYTES, FULL_SHARE
 from rafka.connect.errors import ConnectionBroken, RetriableError
+from rafka.speedups import hot
 
 REPORT_S = 5.0
 """The interval between status updates to the server."""
@@ -33,6 +34,28 @@ def lsn_of(text: str) -> int:
 def lsn_text(lsn: int) -> str:
     """Write a position as PostgreSQL does."""
     return f"{lsn >> 32:X}/{lsn & 0xFFFF_FFFF:X}"
+
+
+@hot
+def _take_arrived(next_message: Any, messages: list[Any], size_bytes: int) -> tuple[int, int]:
+    """Parse the messages that libpq has received, until a batch is full. `size_bytes` is the size of `messages`.
+
+    Returns their new size, and libpq's last result: 0 if it has no more, and negative at the end of the stream.
+    """
+    enough_messages, enough_bytes = int(FULL_SHARE * BATCH_MESSAGES), int(FULL_SHARE * BATCH_BYTES)
+    while True:
+        size, data = next_message(1)
+        if size <= 0:
+            return size_bytes, size
+        size_bytes += size
+        data = data.tobytes()  # this frees libpq's copy of what may be a huge row
+        message = parse_message(data)
+        if message is not None:
+            messages.append(message)
+        if len(messages) >= BATCH_MESSAGES or size_bytes >= BATCH_BYTES:
+            return size_bytes, size
+        if type(message) is WalCommit and (len(messages) > enough_messages or size_bytes > enough_bytes):
+            return size_bytes, size
 
 
 class WalStream:
@@ -115,24 +138,13 @@ class WalStream:
         messages: list[WalMessage] = []
         size_bytes = 0
         deadline = time.monotonic() + timeout_s
-        enough_messages, enough_bytes = int(FULL_SHARE * BATCH_MESSAGES), int(FULL_SHARE * BATCH_BYTES)
-        next_message = self._wire.get_copy_data
-        while len(messages) < BATCH_MESSAGES and size_bytes < BATCH_BYTES:
-            size, data = next_message(1)
-            if size > 0:
-                size_bytes += size
-                copy = bytes(data)
-                del data  # a row may be huge
-                message = parse_message(copy)
-                if message is not None:
-                    messages.append(message)
-                if type(message) is WalCommit and (
-                    len(messages) > enough_messages or size_bytes > enough_bytes
-                ):
-                    break
-            elif size < 0:
+        while True:
+            size_bytes, result = _take_arrived(self._wire.get_copy_data, messages, size_bytes)
+            if result < 0:
                 raise self._error(self._wire.get_result())
-            elif receive(self._wire, 0 if messages else max(0, deadline - time.monotonic())):
+            if result > 0:
+                break
+            if receive(self._wire, 0 if messages else max(0, deadline - time.monotonic())):
                 self._heard_at = time.monotonic()
             elif not messages and time.monotonic() > self._heard_at + SILENCE_S:
                 raise RetriableError(f"the server has been silent for {SILENCE_S:g} s")
