@@ -31,8 +31,7 @@ ROWS = [
 ]  # fmt: skip
 PROTOBUF = """
 import json, sys, time
-from rafka.serdes.schemas.source import SchemaSource
-from rafka.serdes.schema_data import writer_of
+from rafka.serdes.schema_data import SchemaSource, writer_of
 text = '''syntax = "proto3"; message Order { int64 id = 1; int64 customer = 2; string item = 3; string note = 4;
   string total = 5; double weight = 6; bool paid = 7; string placed = 8; }'''
 write, rows = writer_of(SchemaSource("PROTOBUF", text), None), json.load(sys.stdin) * 40

@@ -115,6 +115,7 @@ class ClientSession:
         return self._served is not None
 
     @property
+    @hot
     def is_ready(self) -> bool:
         """Whether the ApiVersions response has arrived, and no login is under way."""
         return self._served is not None and self._login is None
