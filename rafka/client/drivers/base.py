@@ -14,7 +14,7 @@ from rafka.client.drivers.system import SYSTEM, ClientClock
 from rafka.client.errors import ClientError
 from rafka.client.machine import DrivenMachine
 from rafka.client.network.link import NEVER
-from rafka.client.outputs import Dial, FetchToken, HangUp, Output, Settled, Transmit
+from rafka.client.outputs import Dial, FetchToken, HangUp, Settled, Transmit
 from rafka.core.types import Buffer, MonoNs, Now
 from rafka.speedups import hot
 
@@ -60,10 +60,19 @@ class ClientDriver:
 
     @hot
     def _perform_outputs(self) -> None:
+        settled: list[Settled] = []
         for output in self.machine.drain():
-            self._perform(output)
+            if isinstance(output, Transmit):
+                self._send(output.link, output.data)
+            elif isinstance(output, Settled):
+                settled.append(output)
+            else:
+                self._manage_link(output)
         due = self.machine.deadline()
         self._armed = NEVER if due is None else due
+        # Callers are woken last. One that woke during a send would take the GIL, only to wait for the driver's lock.
+        for result in settled:
+            self._wake(result.pending.waiter)
         self._arm()
 
     @hot
@@ -107,15 +116,6 @@ class ClientDriver:
     def unsent_bytes(self) -> int:
         """Return the number of unsent bytes on all links."""
         raise NotImplementedError
-
-    @hot
-    def _perform(self, output: Output) -> None:
-        if isinstance(output, Transmit):
-            self._send(output.link, output.data)
-        elif isinstance(output, Settled):
-            self._wake(output.pending.waiter)
-        else:
-            self._manage_link(output)
 
     def _manage_link(self, output: Dial | HangUp | FetchToken) -> None:
         match output:
