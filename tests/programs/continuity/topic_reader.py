@@ -33,5 +33,5 @@ def read_topics(topology, names):
                 rows = batch.rows(codecs, position.offset, data.last_stable_offset)
                 records[topic] += [(index, key, value) for key, value, *_ in rows]
             if batches and (offset := batches[-1].header.last_offset + 1) < data.last_stable_offset:
-                unread.append(position._replace(offset=offset))
+                unread.append(FetchPosition(position.place, position.topic_id, offset))
     return records
