@@ -236,7 +236,7 @@ def test_a_promotion_and_a_failover_name_the_users_of_the_topics(cli):
         cli("mirror pause east")
         assert "mirror east is paused" in cli("health --programs", 1).stdout
         cli("health")
-    assert cli.json("mirror failover east")["programs"] == [
+    assert cli.json("mirror failover east --newest")["programs"] == [
         {"cluster": "target", "topic": "b", "kind": "group", "name": "reader", "role": "reads"}
     ]
     assert "mirror east" not in parts(cli)

@@ -6,6 +6,10 @@ from tests.cli.command import CommandLine
 from tests.clients.support import until
 
 
+def wait_for_point(standby):
+    until(lambda: standby.json("mirror describe east")["point_age_seconds"] is not None, "a point is copied")
+
+
 def test_a_failover_names_the_age_of_the_copy_and_the_groups_that_may_repeat_work():
     with testing.broker(topics={"orders": 1}) as east, testing.broker() as west:
         standby = CommandLine(west.bootstrap)
@@ -16,6 +20,7 @@ def test_a_failover_names_the_age_of_the_copy_and_the_groups_that_may_repeat_wor
         standby(f"mirror create east --from {east.bootstrap} --set consistent.interval.ms=200")
         until(lambda: west.committed("level") == {("orders", 0): 2}, "one group has followed")
         until(lambda: west.committed("behind"), "the other group has followed")
+        wait_for_point(standby)
         assert "omit --topic" in standby("mirror failover east --consistent --topic orders", 2).stderr
 
         drill = standby.json("mirror failover east --drill")
@@ -23,14 +28,13 @@ def test_a_failover_names_the_age_of_the_copy_and_the_groups_that_may_repeat_wor
         assert drill["lag_seconds"] is not None
         assert "following the source again: orders" in standby("mirror rejoin east").stdout
 
-        until(
-            lambda: standby.json("mirror describe east")["point_age_seconds"] is not None, "a point is copied"
-        )
+        wait_for_point(standby)
         consistent = standby("mirror failover east --drill --consistent").stdout
         assert "as of the consistent point" in consistent
         assert "known to be complete" not in consistent
         standby("mirror rejoin east")
 
+        wait_for_point(standby)
         failover = standby("mirror failover east")
         assert "the copy was last known to be complete" in failover.stdout
         assert "even in transactions: behind" in failover.stderr

@@ -35,7 +35,7 @@ def test_a_group_goes_on_at_its_offsets():
         assert read(east, 1) == ["a"]
         there(f"mirror create m --from {east.bootstrap}")
         until(lambda: west.committed("g") == {("t", 0): 1}, "the group has followed")
-        there("mirror failover m")
+        there("mirror failover m --newest")
         write(west, "c", "d")
         assert read(west, 2) == ["b", "c"]
         back(f"mirror reverse m --from {west.bootstrap}")

@@ -120,7 +120,7 @@ def fail_over(source, far, is_cut, target):
     is_cut.set()
     write(source, "xy")
     assert read(source, 2) == "bx"
-    assert cli.json("mirror failover m")["partitions"] == [{"topic": "t", "partition": 0, "cut": 2}]
+    assert cli.json("mirror failover m --newest")["partitions"] == [{"topic": "t", "partition": 0, "cut": 2}]
     write(target, "cd")
     assert read(target, 2) == "bc"
     is_cut.clear()
