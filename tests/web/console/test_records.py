@@ -262,7 +262,9 @@ def test_the_letters_of_connect_streams_and_spring_are_redriven(broker, console,
     ] * 3
 
 
-def test_fields_become_columns_of_the_page_and_of_its_csv(broker, console, topic):
+def test_fields_become_columns_of_the_page_and_of_its_csv(broker, console):
+    topic = "fields"
+    broker.create_topic(topic, 2, retention_ms=-1)  # the record is old
     fields = f'"id": 9007199254740993, "d": -1.10, "to": {{"zip": "007"}}, {json.dumps(MARKUP)}: "=1+1"'
     broker.produce(topic, f"{{{fields}}}", key="Köln", headers={"h": "1"}, partition=0, timestamp=START_MS)
     page = console.go(f"/topics/{topic}")
