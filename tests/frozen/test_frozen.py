@@ -19,6 +19,7 @@ def test_the_data_of_the_previous_release_opens_whole_and_goes_on(part, tmp_path
     check(PREVIOUS, part, tmp_path)
 
 
+@pytest.mark.sampled("release")
 @pytest.mark.parametrize("release", OLDER, ids=lambda release: release.name)
 def test_the_brokers_of_an_older_release_open_whole_and_go_on(release, tmp_path):
     check(release, "broker", tmp_path)

@@ -63,6 +63,7 @@ def test_a_known_chain_leaks_nothing(tmp_path, protection, chain):
     check(tmp_path, protection, chain)
 
 
+@pytest.mark.sampled("protection")
 @pytest.mark.parametrize(("protection", "seed"), CASES)
 def test_a_generated_chain_leaks_nothing(tmp_path, protection, seed):
     kinds = sorted(PROGRAMS.keys() - PROTECTIONS[protection].excluded_programs)

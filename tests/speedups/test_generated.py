@@ -43,6 +43,7 @@ def check_batch(folder: Path, seed: int, count: int) -> None:
     assert report["returned_count"] > 10 * len(accepted)
 
 
+@pytest.mark.long
 def test_a_batch_of_generated_functions(tmp_path):
     check_batch(tmp_path, seed=1, count=300)
 

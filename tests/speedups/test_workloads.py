@@ -33,6 +33,7 @@ def test_valid_and_damaged_requests_are_treated_alike(workload, kinds):
     assert [kind for kind in kinds if kind not in outcomes] == []
 
 
+@pytest.mark.sampled("profile", "seeds")
 @pytest.mark.parametrize(
     ("profile", "nodes", "seeds"),
     [

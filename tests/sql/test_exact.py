@@ -18,6 +18,7 @@ def rows_of(query):
         return [list(row) for page in session.result().text_pages() for row in page]
 
 
+@pytest.mark.sampled("places")
 @pytest.mark.parametrize("places", [0, 2, 9])
 def test_a_quotient_is_rounded_once_with_halves_away_from_zero(places):
     random, context = Random(places), Context(prec=80, rounding=ROUND_HALF_UP)
