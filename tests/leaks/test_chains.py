@@ -58,6 +58,7 @@ def _id(value):
     return value if isinstance(value, str) else ",".join(map(str, value))
 
 
+@pytest.mark.sampled("protection", "chain")
 @pytest.mark.parametrize(("protection", "chain"), KNOWN_CHAINS, ids=_id)
 def test_a_known_chain_leaks_nothing(tmp_path, protection, chain):
     check(tmp_path, protection, chain)

@@ -25,6 +25,7 @@ pytestmark = pytest.mark.simulator
 LONG = (scenarios.zones_become_racks, scenarios.settings_in_the_metadata_follow_the_resource)
 
 
+@pytest.mark.sampled("scenario")
 @pytest.mark.parametrize(
     "scenario",
     [pytest.param(one, marks=[pytest.mark.long] * (one in LONG), id=one.__name__) for one in scenarios.ALL],
