@@ -13,7 +13,7 @@ from collections.abc import Callable
 from zlib import crc32
 
 from rafka.core.effects import Read, Sync, SyncDir, Truncate, Write
-from rafka.core.errors import CorruptRecord
+from rafka.core.errors import DISK_FULL, CorruptRecord, StorageError
 from rafka.core.log.directory import ROOT, data_of, ensure
 from rafka.core.log.segment import RELATIVE_OFFSET_MAX, Segment
 from rafka.core.record.batch import HEADER_BYTES, LENGTH_OVERHEAD, MAGIC, Header, check, size_at
@@ -22,6 +22,8 @@ from rafka.core.script import Script
 from rafka.core.types import NO_ANSWER, File
 
 READ_BYTES = 1 << 20
+PIECE_BYTES = 32 << 10
+"""How much is rewritten at a time on a full disk. Even the smallest reserve (`core/reserve.py`) allows that."""
 BATCH_BYTES_MAX = 1 << 30
 """A larger length is corruption, and is not read."""
 OLD_FORMAT = "records in a format from before Kafka 0.11, which Rafka cannot read"
@@ -57,11 +59,26 @@ def scan(
             reason = OLD_FORMAT if is_old_message(view[valid_bytes:]) else error.reason
             corruption = CorruptRecord(segment.size_bytes, reason)
         if valid_bytes and again:
-            ensure((yield Write(segment.file, position, [view[:valid_bytes]])))
+            yield from _write_again(segment.file, position, view[:valid_bytes])
         if corruption is not None:
             return corruption
         length = length if valid_bytes == 0 else READ_BYTES
     return None
+
+
+def _write_again(file: File, position: int, data: memoryview) -> Script[None]:
+    """Write bytes over themselves.
+
+    A file system that copies on write needs free space for that, and frees the old blocks only at a sync.
+    """
+    try:
+        ensure((yield Write(file, position, [data])))
+    except StorageError as error:
+        if error.errno not in DISK_FULL:
+            raise
+        for start in range(0, len(data), PIECE_BYTES):
+            ensure((yield Write(file, position + start, [data[start : start + PIECE_BYTES]])))
+            ensure((yield Sync(file, NO_ANSWER)))
 
 
 def is_old_message(data: memoryview) -> bool:

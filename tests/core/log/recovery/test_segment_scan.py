@@ -1,11 +1,13 @@
 """Recovery and searches with corruption that no batch CRC covers."""
 
+import errno
+
 import pytest
 
 from rafka.core.config import LogConfig
-from rafka.core.effects import Rename, Unlink
+from rafka.core.effects import Read, Rename, Sync, Unlink
 from rafka.core.errors import CorruptRecord, ErrorCode
-from rafka.core.events import Done, Loaded
+from rafka.core.events import Done, Failed, Loaded, Synced, Written
 from rafka.core.log.compaction.cleaner import Cleaned
 from rafka.core.log.producers import Duplicate
 from rafka.core.log.recovery.segment_scan import scan
@@ -32,6 +34,30 @@ def test_an_offset_that_no_segment_can_hold_is_damage(offset) -> None:
     assert isinstance(end.value.value, CorruptRecord)
     assert str(offset) in end.value.value.reason
     assert taken == []
+
+
+def test_a_segment_is_rewritten_on_a_full_disk_that_copies_on_write() -> None:
+    batch = bytes(build_batch([Record(None, bytes(range(256)) * 1000)], timestamp=0))
+    script = scan(Segment("t-0", 0), len(batch), 0, take_whole, again=True)
+    rewritten, unsynced_bytes, event = b"", 0, None
+    with pytest.raises(StopIteration) as end:
+        while True:
+            effect = script.send(event)
+            if isinstance(effect, Read):
+                event = Loaded(effect.file, effect.token, batch)
+            elif isinstance(effect, Sync):
+                unsynced_bytes, event = 0, Synced(effect.file, effect.token)
+            elif unsynced_bytes + len(data := b"".join(effect.buffers)) > 64 << 10:
+                event = Failed(effect.file, effect.token, "write", errno.ENOSPC, "no space left")
+            else:
+                assert effect.position == len(rewritten)
+                rewritten, unsynced_bytes = rewritten + data, unsynced_bytes + len(data)
+                event = Written(effect.file, effect.token)
+    assert (end.value.value, rewritten) == (None, batch)
+
+
+def take_whole(segment, _header, batch) -> None:
+    segment.size_bytes += len(batch)
 
 
 @pytest.mark.parametrize("bit", [1, 16, 40])
