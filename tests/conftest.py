@@ -3,6 +3,8 @@
 import gc
 import os
 import signal
+import sys
+from contextlib import ExitStack
 from pathlib import Path
 from unittest.mock import patch
 
@@ -105,6 +107,20 @@ def s3():
 def _frozen_for_good():
     """Keep a driver in this process from tuning the collector: at its end it would thaw all of pytest's objects."""
     with patch("rafka.io.limits.gc", autospec=True):
+        yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _closing_kafka_pythons_sockets():
+    """kafka-python drops a socket that is still connecting when its client closes. The warning would fail any test."""
+    if (inet := sys.modules.get("kafka.net.inet")) is None:
+        yield
+        return
+    new_socket = inet.KafkaNetSocket.socket
+    with (
+        ExitStack() as sockets,
+        patch.object(inet.KafkaNetSocket, "socket", lambda *args: sockets.enter_context(new_socket(*args))),
+    ):
         yield
 
 

@@ -7,6 +7,7 @@ import pytest
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Terminated
+from rafka.core.log.recovery.segment_scan import PIECE_BYTES
 from rafka.core.reserve import BYTES_MIN
 from rafka.sim.clients import requests
 from tests.core.node.free_space import produce
@@ -109,16 +110,26 @@ def test_a_new_topic_gets_no_entries_of_a_journal_that_waits_for_space():
     assert fetch(world, "small") == (0, 1)
 
 
-def test_a_log_that_cannot_be_rewritten_returns_once_there_is_space():
+def full_and_copying_on_write():
     world = World()
-    for topic in ("bulk", "orders"):
-        world.create(topic)
-        assert produce(world, 200_000, topic).error_code == 0
+    world.create("orders")
+    assert produce(world, 200_000, "orders").error_code == 0
     world.disk.limit(0, copies_on_write=True)
+    return world
+
+
+def test_the_reserve_suffices_to_rewrite_a_larger_log():
+    world = full_and_copying_on_write()
+    world.boot()
+    assert fetch(world, "orders") == (0, 1)
+
+
+def test_a_log_that_cannot_be_rewritten_returns_once_there_is_space():
+    world = full_and_copying_on_write()
+    world.disk.volume.foreign_bytes = BYTES_MIN - PIECE_BYTES // 2
     world.boot()
     assert fetch(world, "orders")[0] == ErrorCode.KAFKA_STORAGE_ERROR
-    delete(world, "bulk")
-    world.disk.volume.total_bytes += 50_000
+    world.disk.volume.total_bytes += 500_000
     world.wait(30_000)
     assert fetch(world, "orders") == (0, 1)
 
