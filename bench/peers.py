@@ -29,21 +29,26 @@ def environment_for(build: str | None) -> dict[str, str]:
     return os.environ | ({} if build is None else BUILD_VARIABLES[build])
 
 
+def rafka_command(release: str | None) -> list[str]:
+    """Return the command of the checkout, or of the installation whose interpreter is `release`."""
+    return [release, "-P", "-m", "rafka"] if release else [sys.executable, "-m", "rafka"]
+
+
 class Rafka:
     """One broker. By default it runs the same build as this process."""
 
     def __init__(
-        self, temp: Path, flush: str, driver: str, settings: Sequence[str] = (), *, build: str | None = None
+        self,
+        temp: Path,
+        flush: str,
+        driver: str,
+        settings: Sequence[str] = (),
+        *,
+        build: str | None = None,
+        release: str | None = None,
     ) -> None:
         ready = temp / "ready"
-        command = [
-            sys.executable,
-            "-m",
-            "rafka",
-            "run",
-            "--data-dir",
-            str(temp / "data"),
-        ]
+        command = [*rafka_command(release), "run", "--data-dir", str(temp / "data")]
         if not any(one.startswith("listeners=") for one in settings):
             command += ["--listen", "127.0.0.1:0"]
         command += [
@@ -76,8 +81,15 @@ class Nodes:
     """Several nodes of Rafka, as `rafka cluster` starts them."""
 
     def __init__(
-        self, temp: Path, args: argparse.Namespace, settings: Sequence[str] = (), *, build: str | None = None
+        self,
+        temp: Path,
+        args: argparse.Namespace,
+        settings: Sequence[str] = (),
+        *,
+        build: str | None = None,
+        release: str | None = None,
     ) -> None:
+        self.command = rafka_command(release)
         self.environment = environment_for(build)
         self.directory = temp / "cluster"
         words = ["--nodes", str(args.brokers), "--port", "0", "--set", f"flush={args.flush}"]
@@ -87,7 +99,7 @@ class Nodes:
         self.pids = ",".join(str(node["pid"]) for node in nodes)
 
     def rafka(self, *words: str) -> str:
-        command = [sys.executable, "-m", "rafka", "cluster", *words, "--data-dir", str(self.directory)]
+        command = [*self.command, "cluster", *words, "--data-dir", str(self.directory)]
         return subprocess.run(
             command, cwd=ROOT, env=self.environment, check=True, capture_output=True, text=True
         ).stdout

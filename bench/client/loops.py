@@ -1,13 +1,13 @@
 """The loops that users write, with `rafka.client` and with its peers: CPU time for each record, and the ratio.
 
-    python bench/client/loops.py [--runs 3] [--only produce,iterate] [--python OTHER/.venv/bin/python]
+    python bench/client/loops.py [--runs 3] [--only produce,iterate] [--release OTHER/.venv/bin/python]
 
 Each job is a process of its own (`loop_jobs.py`), and the clients take turns against one broker process. Topics have
 16 partitions, and records have a key and a value of 200 bytes. Producers are idempotent, and consumers are members of
 a group. CPU time is that of all the client's threads, from making the client to closing it, after a warm-up in the
 same process. Each job checks that all its records were acknowledged or read. Figures are medians.
 
-`--python` runs Rafka's jobs with another installation, such as an earlier release.
+`--release` also runs Rafka's jobs with another installation, such as an earlier release.
 RAFKA_PURE=1 measures the pure build.
 """
 
@@ -138,22 +138,22 @@ def main():
     )
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--only", default=",".join(ROWS), help="rows, of these: %(default)s")
-    parser.add_argument("--python", default=sys.executable, help="the interpreter of Rafka's jobs")
+    parser.add_argument("--release", metavar="PYTHON", help="the interpreter of another installation")
     args = parser.parse_args()
     rows = {name: ROWS[name] for name in args.only.split(",")}
-    print(f"{'µs for each record':20}{'rafka':>8}{'peer':>8}{'ratio':>7}")
+    print(
+        f"{'µs for each record':20}{'rafka':>8}{'peer':>8}{'ratio':>7}{'release' if args.release else '':>9}"
+    )
     with bench() as running:
         for name, row in rows.items():
-            runs = [
-                (
-                    running.measure(row, args.python, row.job),
-                    running.measure(row, sys.executable, row.peer_job),
-                )
-                for _ in range(args.runs)
-            ]
-            ours, theirs = map(median, zip(*runs, strict=True))
+            sides = [(sys.executable, row.job), (sys.executable, row.peer_job)]
+            if args.release:
+                sides.append((args.release, row.job))
+            runs = [[running.measure(row, *side) for side in sides] for _ in range(args.runs)]
+            ours, theirs, *others = map(median, zip(*runs, strict=True))
+            released = "".join(f"{cpu_us:9.2f}" for cpu_us in others)
             peer = row.peer_job.partition("_")[0]
-            print(f"{name:20}{ours:8.2f}{theirs:8.2f}{ours / theirs:7.2f}  {peer}", flush=True)
+            print(f"{name:20}{ours:8.2f}{theirs:8.2f}{ours / theirs:7.2f}{released}  {peer}", flush=True)
 
 
 if __name__ == "__main__":

@@ -87,6 +87,9 @@ def arguments() -> argparse.Namespace:
         "--rate", type=int, help="records a second for all applications, instead of each row's own"
     )
     parser.add_argument("--driver", default="auto")
+    parser.add_argument(
+        "--release", metavar="PYTHON", help="the interpreter of another installation of Rafka"
+    )
     parser.add_argument("--no-kafka", action="store_true", help="do not start Apache Kafka")
     parser.add_argument("--no-default", action="store_true", help="another name for --no-compiled")
     parser.add_argument("--no-pure", action="store_true", help="do not measure the pure build")

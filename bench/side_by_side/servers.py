@@ -65,6 +65,7 @@ class Launcher:
     def for_applications(self, nodes: int) -> list[Server]:
         """Kafka and each build with their default durability. One compiled node also runs without fsync."""
         servers = [*self._kafka(nodes), *(self._rafka(nodes, build, "fsync") for build in self.builds)]
+        servers += self._release(nodes, "fsync")
         if nodes > 1:
             return servers
         if "compiled" in self.builds and not self.args.no_flush_os:
@@ -77,6 +78,7 @@ class Launcher:
         settings = security.broker_settings(certificates)
         servers = self._kafka(nodes, settings)
         servers += [self._rafka(nodes, build, "fsync", settings) for build in self.builds]
+        servers += self._release(nodes, "fsync", settings)
         for server in servers:
             security.authorize_load(server.bootstrap, certificates)
         return [replace(server, certificates=certificates) for server in servers]
@@ -86,16 +88,24 @@ class Launcher:
 
     def for_raw_requests(self, nodes: int) -> list[Server]:
         servers = [*(self._rafka(nodes, build, "os") for build in self.builds), *self._kafka(nodes)]
+        servers += self._release(nodes, "os")
         return servers if nodes > 1 else [*servers, *self.args.others, *self._floors()]
 
-    def _rafka(self, nodes: int, build: str, flush: str, settings: Sequence[str] = ()) -> Server:
+    def _release(self, nodes: int, flush: str, settings: Sequence[str] = ()) -> list[Server]:
+        if not self.args.release:
+            return []
+        server = self._rafka(nodes, "compiled", flush, settings, self.args.release)
+        return [replace(server, name="Rafka, other release", build="")]
+
+    def _rafka(
+        self, nodes: int, build: str, flush: str, settings: Sequence[str] = (), release: str | None = None
+    ) -> Server:
         settings = [*AS_KAFKA, *settings]
         if nodes == 1:
-            rafka = Rafka(self._directory(), flush, self.args.driver, settings, build=build)
+            rafka = Rafka(self._directory(), flush, self.args.driver, settings, build=build, release=release)
         else:
-            rafka = Nodes(
-                self._directory(), argparse.Namespace(brokers=nodes, flush=flush), settings, build=build
-            )
+            shape = argparse.Namespace(brokers=nodes, flush=flush)
+            rafka = Nodes(self._directory(), shape, settings, build=build, release=release)
         self.stack.callback(rafka.stop)
         name = f"Rafka, {build}" if flush == "fsync" else f"Rafka, {build}, flush=os"
         return Server(name, "kafka", rafka.bootstrap, rafka.pids, flush == "fsync", build)
