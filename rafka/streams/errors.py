@@ -5,6 +5,10 @@ class TopologyError(ValueError):
     """The topology has a mistake. It is raised while the topology is built, before any record is read."""
 
 
+class ApplicationNameError(TopologyError):
+    """The application's name is invalid, or too long for the topics that are named after it."""
+
+
 class ProcessingFailed(Exception):
     """A record could not be read or written, or a function of the topology raised; that error is the cause.
 

@@ -1,8 +1,8 @@
 """A command that is asked to stop does not wait for a cluster that is gone."""
 
 import socket
-import threading
 from concurrent.futures import ThreadPoolExecutor
+from queue import SimpleQueue
 
 import pytest
 
@@ -32,9 +32,9 @@ def test_a_proxy_that_hangs_up_is_no_broker():
 
 
 def test_a_stop_does_not_wait_for_ever_for_a_cluster_that_responds(rafka_broker):
-    has_given_up = threading.Event()
-    with watching_for_absence(rafka_broker.bootstrap, list, lambda: True, has_given_up.set, patience_s=0):
-        assert has_given_up.wait(60)
+    reasons = SimpleQueue()
+    with watching_for_absence(rafka_broker.bootstrap, list, lambda: True, reasons.put, patience_s=0):
+        assert reasons.get(timeout=60) == "the stop has taken more than 0 s"
 
 
 @pytest.mark.long

@@ -149,8 +149,8 @@ def supervise(
 
         has_given_up = Event()
 
-        def give_up() -> None:
-            log("no broker can be reached in time, so the connectors end at once")
+        def give_up(reason: str) -> None:
+            log(f"{reason}, so the connectors end at once")
             has_given_up.set()
             supervisor.stop_requests += 1
 
@@ -168,7 +168,7 @@ def supervise(
             if has_given_up.is_set() or (
                 supervisor.stop_requests and is_absent(cluster.bootstrap, publisher.brokers)
             ):
-                log("no broker can be reached, so the last status is not reported")
+                log("the last status is not reported, because the cluster may not answer")
                 reporters.pop_all()  # their last reports would only time out, and their threads end with the process
 
 

@@ -55,12 +55,13 @@ def watching_for_absence(
     bootstrap: str,
     known_brokers: Callable[[], Iterable[tuple[str, int]]],
     is_stopping: Callable[[], bool],
-    give_up: Callable[[], None],
+    give_up: Callable[[str], None],
     patience_s: float = STOP_S,
 ) -> Iterator[None]:
     """During the block, call `give_up` in another thread if the command is stopping and no broker can be reached.
 
-    It is also called once the stop has taken `patience_s`, as in a cluster that has lost its quorum.
+    It is also called once the stop has taken `patience_s`, as with a slow sink or a cluster that has lost its quorum.
+    Its argument is the reason, in words for the log.
     """
     has_ended = threading.Event()
 
@@ -69,10 +70,15 @@ def watching_for_absence(
             pass
         deadline = time.monotonic() + patience_s
         while not has_ended.wait(LOOK_S):
-            is_in_vain = time.monotonic() >= deadline or is_absent(bootstrap, known_brokers())
-            if is_in_vain and not has_ended.is_set():
-                give_up()
-                return
+            if is_absent(bootstrap, known_brokers()):
+                reason = "no broker can be reached"
+            elif time.monotonic() >= deadline:
+                reason = f"the stop has taken more than {patience_s:g} s"
+            else:
+                continue
+            if not has_ended.is_set():
+                give_up(reason)
+            return
 
     threading.Thread(target=watch, name="rafka-absence", daemon=True).start()
     try:

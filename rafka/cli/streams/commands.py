@@ -205,7 +205,7 @@ def _client() -> dict[str, Any]:
 def _load(target: str, name: str | None) -> "tuple[StreamTopology, str]":
     """Return the topology and the application's name. Raises RafkaError."""
     try:
-        from rafka.streams.errors import TopologyError
+        from rafka.streams.errors import ApplicationNameError, TopologyError
         from rafka.streams.runtime.loading import default_name, load_topology
     except ModuleNotFoundError as error:
         raise RafkaError(str(error)) from error
@@ -213,10 +213,8 @@ def _load(target: str, name: str | None) -> "tuple[StreamTopology, str]":
     name = name or default_name(target)
     try:
         topology.plan(name)
-    except TopologyError as error:
-        try:
-            topology.plan("a")
-        except TopologyError:  # no other name would help
-            raise RafkaError(str(error)) from error
+    except ApplicationNameError as error:
         raise RafkaError(f"{error}; see --name") from error
+    except TopologyError as error:
+        raise RafkaError(str(error)) from error
     return topology, name

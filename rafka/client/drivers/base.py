@@ -61,19 +61,27 @@ class ClientDriver:
     @hot
     def _perform_outputs(self) -> None:
         settled: list[Settled] = []
-        for output in self.machine.drain():
-            if isinstance(output, Transmit):
-                self._send(output.link, output.data)
-            elif isinstance(output, Settled):
-                settled.append(output)
-            else:
-                self._manage_link(output)
-        due = self.machine.deadline()
-        self._armed = NEVER if due is None else due
+        try:
+            for output in self.machine.drain():
+                if isinstance(output, Transmit):
+                    self._send(output.link, output.data)
+                elif isinstance(output, Settled):
+                    settled.append(output)
+                else:
+                    self._manage_link(output)
+            due = self.machine.deadline()
+            self._armed = NEVER if due is None else due
+        except BaseException:
+            self._wake_callers(settled)
+            raise
         # Callers are woken last. One that woke during a send would take the GIL, only to wait for the driver's lock.
+        self._wake_callers(settled)
+        self._arm()
+
+    @hot
+    def _wake_callers(self, settled: list[Settled]) -> None:
         for result in settled:
             self._wake(result.pending.waiter)
-        self._arm()
 
     @hot
     def schedule_turn(self) -> None:

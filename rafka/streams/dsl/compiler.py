@@ -14,7 +14,7 @@ import attrs
 
 from rafka.core.record.crc32c import crc32c
 from rafka.streams.dsl.flow import checked_name
-from rafka.streams.errors import TopologyError
+from rafka.streams.errors import ApplicationNameError, TopologyError
 from rafka.streams.operators.operation import BATCH, Intake, Operation
 from rafka.streams.plan import (
     RepartitionPlan,
@@ -171,7 +171,9 @@ class _Compiler:
 
     def _internal_topic(self, operation: Operation, suffix: str) -> str:
         return checked_name(
-            f"{self._application}-{self._names[operation]}-{suffix}", "The name of an internal topic"
+            f"{self._application}-{self._names[operation]}-{suffix}",
+            "The name of an internal topic",
+            ApplicationNameError,
         )
 
     def _output_vertex(self, operation: Operation) -> Operation | str:
@@ -195,7 +197,9 @@ class _Compiler:
 
     def _undivided(self, part: SubtopologyPlan) -> SubtopologyPlan:
         """Return a subtopology as one task, whose stores share a changelog topic in the order of their names."""
-        changelog = checked_name(f"{self._application}-changelog", "The name of an internal topic")
+        changelog = checked_name(
+            f"{self._application}-changelog", "The name of an internal topic", ApplicationNameError
+        )
         stores = tuple(
             attrs.evolve(
                 store,
@@ -226,7 +230,9 @@ class _Compiler:
         timed_sources = [reader for reader in readers if reader in self._timed_sources]
         dropped_topic = None
         if any(map(_lacks_dead_letters, [*timed_sources, *filter(_may_drop, members)])):
-            dropped_topic = checked_name(f"{self._application}-dropped", "The name of a dead-letter topic")
+            dropped_topic = checked_name(
+                f"{self._application}-dropped", "The name of a dead-letter topic", ApplicationNameError
+            )
             dead_letter_topics.add(dropped_topic)
         source_topics = {topics[reader] for reader in readers if reader.topic}
         table_topics = {topics[reader] for reader in readers if reader.kind == "table"}
@@ -331,4 +337,6 @@ def _naming(step: Operation, name: str) -> str:
 
 def compile_plan(ends: Iterable[Operation], application: str) -> TopologyPlan:
     """Return the plan of all that leads to these operations, or raise `TopologyError`."""
-    return _Compiler(ends, checked_name(application, "The name of the application")).plan()
+    return _Compiler(
+        ends, checked_name(application, "The name of the application", ApplicationNameError)
+    ).plan()
