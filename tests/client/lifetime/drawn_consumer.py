@@ -59,6 +59,9 @@ def consume(consumer, partition, plan):
                 results.append(redirect(consumer, partition, name, offset))
         if plan["fails"]:
             raise ConnectionError
+        last_read = [name for name, _ in plan["calls"] if name in ("next", "poll")][-1]
+        if (plan["block"], last_read) == ("closing", "next"):
+            consumer.commit()  # the changelog's step: `close` no longer commits that record
     return results
 
 
