@@ -124,6 +124,7 @@ def test_a_batch_has_the_bytes_of_the_plain_builder():
         ({"headers": {"\ud800": b""}}, UnicodeEncodeError, "surrogates"),
         ({"headers": 5}, TypeError, "not iterable"),
         ({"partition": []}, TypeError, r"partition=\[\]: expected an int or None"),
+        ({"partition": -1}, ValueError, "or None to let the producer choose"),
     ],
 )
 def test_a_bad_argument_is_refused_and_leaves_the_batch_as_it_was(arguments, error, message):
