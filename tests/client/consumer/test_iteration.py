@@ -248,3 +248,24 @@ def test_a_revocation_comes_before_the_next_record(live, filled, monkeypatch, pr
         until(lambda: not first._do(first.machine._is_group_settled))
         events.append(type(next(first)).__name__)
         assert events == ["revoked", "ConsumerRecord"]
+
+
+@pytest.mark.parametrize(
+    ("method", "taken"), [("__next__", 0), ("__next__", 1), ("poll", 0), ("poll_batches", 0)]
+)
+def test_ctrl_c_anywhere_in_a_blocking_call_leaves_its_records_unread(
+    live, filled, monkeypatch, method, taken
+):
+    monkeypatch.setattr(cursor, "LIFETIME_NS", 1 << 60)
+    place = TopicPartition(filled, 0)
+    with blocking.Consumer(live.bootstrap, fetch_max_wait_ms=1) as consumer:
+        consumer.assign([place])
+        for at in count():
+            consumer.seek(place, 0)
+            until(lambda: consumer.machine._assigned[place].has_records)
+            for _ in range(taken):
+                next(consumer)
+            if not is_interrupted(getattr(consumer, method), at):
+                break
+            assert [record.offset for record in consumer.poll(30, 1)] == [taken], at
+    assert at > 3
