@@ -10,7 +10,7 @@ import pytest
 from hypothesis import settings
 
 from tests.outcomes import kept_tests
-from tests.suites import MARKS_BY_PREFIX, ROUND, SUITES, share_of
+from tests.suites import COSTLY_FILES, MARKS_BY_PREFIX, ROUND, SUITES, TURNS, share_of
 
 BRIEF_EXAMPLES = 0.25
 """The fraction of its examples that a property gets in a brief run."""
@@ -55,7 +55,12 @@ def samples(items: Iterable[pytest.Item]) -> list[pytest.Item]:
     alternatives = defaultdict(list)
     for item in items:
         alternatives[without_sampled(item)].append(item)
-    return [cases[(ROUND - 1) % len(cases)] for cases in alternatives.values()]
+    return [cases[earlier_runs(cases[0]) % len(cases)] for cases in alternatives.values()]
+
+
+def earlier_runs(item: pytest.Item) -> int:
+    """Return how many rounds have run a test. Counting all rounds would give a costly file the same case each time."""
+    return (ROUND - 1) // TURNS if item.nodeid.partition("::")[0] in COSTLY_FILES else ROUND - 1
 
 
 def reduce_examples(items: list[pytest.Item]) -> None:

@@ -55,6 +55,15 @@ UNDIVIDED_FILES = (
 )
 """The long tests of each of these files belong to one share, because they have one costly fixture."""
 
+COSTLY_FILES = [
+    line
+    for line in (ROOT / "tests" / "costly_files.txt").read_text("utf-8").splitlines()
+    if not line.startswith("#")
+]
+"""The files that take turns in CI. The manual's examples and the frozen data cost more, but run in every round,
+because they break most often, and because stored data must always open."""
+TURNS = 4
+
 COMPILED_CLIENT_TESTS = "tests/client/consumer/test_iteration.py tests/client/producer/test_open_batches.py"
 """The tests of the client's hot code, which run on both builds and on every Python."""
 
@@ -90,6 +99,11 @@ def share_of(test_id: str, shares: int) -> int:
     file = test_id.partition("::")[0]
     key = file if file in UNDIVIDED_FILES else test_id
     return zlib.crc32(key.encode()) % shares + 1
+
+
+def waiting_files() -> set[str]:
+    """Return the costly files whose turn is in another round."""
+    return set(COSTLY_FILES).difference(COSTLY_FILES[ROUND % TURNS :: TURNS])
 
 
 def seeds(count: int) -> str:

@@ -16,7 +16,7 @@ from functools import cache
 from pathlib import Path
 
 from tests.outcomes import RECORDED, Outcome, kept_tests, write_outcomes
-from tests.suites import BUILDS, ROOT, ROUND, SHARES, SUITES, Suite, share_of
+from tests.suites import BUILDS, ROOT, ROUND, SHARES, SUITES, Suite, share_of, waiting_files
 
 MARKS_FOLDER = ROOT / "build" / "marks"
 MARKS_SOURCES = ("tests/**/*.py", "tests/*.txt", "rafka/**/*.py", "rafka/sim/**/*.json", "docs/**/*.md")
@@ -95,10 +95,15 @@ def run_tests(name: str, options: argparse.Namespace, pytest_options: Sequence[s
     if options.reports:
         arguments.append(f"--reports={options.reports.absolute()}")
     kept = kept_tests(options.reports)
+    waiting = waiting_files() if options.brief and not suite.is_shared_out else set()
 
-    exit_codes = set()
+    exit_codes, is_part = set(), bool(share or kept)
     for build in suite.builds:
-        paths = options.paths or list(expanded(suite.paths)) or files_with_tests(suite, build, share, kept)
+        paths = options.paths or list(expanded(suite.paths))
+        if not paths:
+            found = files_with_tests(suite, build, share, kept)
+            paths = [path for path in found if path not in waiting]
+            is_part |= paths != found
         if not paths:
             continue
         print(f"Suite {name} on the {build} build", flush=True)
@@ -108,7 +113,7 @@ def run_tests(name: str, options: argparse.Namespace, pytest_options: Sequence[s
     exit_codes.discard(NO_TESTS_COLLECTED)
     if not exit_codes:
         print(f"Suite {name} selects no test", flush=True)
-        return bool(share or kept)  # a part of a suite may be empty, but a whole suite may not
+        return is_part  # a part of a suite may be empty, but a whole suite may not
     return exit_codes == {0}
 
 

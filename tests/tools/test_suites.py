@@ -10,7 +10,17 @@ from itertools import combinations
 import pytest
 
 from tests.outcomes import KEPT, RECORDED, Outcome, read_outcomes, write_outcomes
-from tests.suites import MARKS_BY_PREFIX, NOT_ORDINARY, ROOT, SUITES, UNDIVIDED_FILES, all_workloads, seeds
+from tests.suites import (
+    COSTLY_FILES,
+    MARKS_BY_PREFIX,
+    NOT_ORDINARY,
+    ROOT,
+    SUITES,
+    TURNS,
+    UNDIVIDED_FILES,
+    all_workloads,
+    seeds,
+)
 from tools.run_suites import expanded
 
 EXAMPLE = """
@@ -47,7 +57,7 @@ def test_every_combination_of_marks_has_a_suite_that_looks_everywhere_for_it():
 def test_the_table_names_paths_that_exist():
     paths = [path for suite in SUITES.values() for path in expanded(suite.paths)]
     paths += [prefix.partition("::")[0] for prefixes in MARKS_BY_PREFIX.values() for prefix in prefixes]
-    assert [path for path in (*paths, *UNDIVIDED_FILES) if not (ROOT / path).exists()] == []
+    assert [path for path in (*paths, *UNDIVIDED_FILES, *COSTLY_FILES) if not (ROOT / path).exists()] == []
 
 
 @pytest.fixture
@@ -100,6 +110,22 @@ def test_the_rounds_take_the_long_tests_in_turn(run_suites):
     assert 0 < len(first) < 4
     assert sorted(first + second) == sorted(f"test_seeds[{seed}]=" for seed in (3, 4, 10, 14))
     assert run_suites("engines")[0].returncode == 1, "a suite without tests fails"
+
+
+def test_a_costly_file_runs_in_one_of_the_rounds_and_whenever_it_is_named(run_suites, tmp_path):
+    (tmp_path / "tests/costly_files.txt").write_text("tests/test_example.py")
+    rounds = [
+        number for number in range(1, TURNS + 1) if run_suites("slow", "--brief", round_number=number)[1]
+    ]
+    assert rounds == [TURNS]
+    assert run_suites("slow")[1]
+    assert run_suites("slow", "tests/test_example.py", "--brief")[1]
+
+
+def test_a_costly_file_gets_another_seed_at_its_next_turn(run_suites, tmp_path):
+    (tmp_path / "tests/costly_files.txt").write_text("tests/test_example.py")
+    first, second = (run_suites("slow", "--brief", round_number=TURNS * turn)[1] for turn in (1, 2))
+    assert sorted(set(first) ^ set(second)) == ["test_seeds[1]=", "test_seeds[2]="]
 
 
 def test_a_file_that_cannot_be_imported_fails_the_suite(run_suites, tmp_path):
