@@ -6,7 +6,8 @@ The clock starts before a shell is asked to `exec rafka run` on an empty data di
 nothing of it is measured: it polls the ready file each millisecond, then asks Metadata (which creates the topic) until
 a leader is there and sends one Produce with acks=1. CPU seconds and resident memory are the broker's own.
 
-`fresh` starts have no data, `again` starts reuse their data. --imports lists the import times.
+`fresh` starts have no data, `again` starts reuse their data. `other` starts are the fresh ones of --release.
+--imports lists the import times.
 """
 
 import argparse
@@ -20,7 +21,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from peers import cpu_seconds, environment_for
+from peers import cpu_seconds, environment_for, rafka_command
 
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.api.metadata_response import MetadataResponse
@@ -43,6 +44,9 @@ def main() -> None:
     parser.add_argument("--driver", default="auto")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE")
     parser.add_argument("--imports", action="store_true", help="list the 40 dearest imports instead")
+    parser.add_argument(
+        "--release", metavar="PYTHON", help="the interpreter of another installation of Rafka"
+    )
     args = parser.parse_args()
     if args.imports:
         print(imports())
@@ -51,31 +55,26 @@ def main() -> None:
         f"{'':8}{'ready ms':>10}{'acked ms':>10}{'cpu ms':>8}{'rss MiB':>9}   (best of {args.runs}, then median)"
     )
     rows: dict[str, list[tuple[float, ...]]] = {"fresh": [], "again": []}
+    released = []
     for _ in range(args.runs):
         with tempfile.TemporaryDirectory(prefix="rafka-start-") as temp:
             for found in rows.values():
                 found.append(start(Path(temp), args.driver, args.set))
-    for kind, found in rows.items():
+        if args.release:
+            with tempfile.TemporaryDirectory(prefix="rafka-start-") as temp:
+                released.append(start(Path(temp), args.driver, args.set, release=args.release))
+    for kind, found in (rows | {"other": released} if released else rows).items():
         for name, pick in (("best", min), ("median", lambda column: sorted(column)[len(column) // 2])):
             ready, acked, cpu, rss = (pick(column) for column in zip(*found, strict=True))
             print(f"{kind:6}{name[:1]:>2}{ready:10.0f}{acked:10.0f}{cpu:8.0f}{rss:9.1f}")
 
 
 def start(
-    temp: Path, driver: str, settings: list[str], build: str | None = None
+    temp: Path, driver: str, settings: list[str], build: str | None = None, release: str | None = None
 ) -> tuple[float, float, float, float]:
     """Start a broker and stop it; return ms to ready, ms to acknowledged, CPU ms by then, and MiB when idle."""
     ready = temp / "ready"
-    words = [
-        sys.executable,
-        "-m",
-        "rafka",
-        "run",
-        "--data-dir",
-        str(temp / "data"),
-        "--listen",
-        "127.0.0.1:0",
-    ]
+    words = [*rafka_command(release), "run", "--data-dir", str(temp / "data"), "--listen", "127.0.0.1:0"]
     words += ["--ready-file", str(ready), "--driver", driver, "--log-level", "warning"]
     words += [word for setting in settings for word in ("--set", setting)]
     variables = environment_for(build) | {"PYTHONDONTWRITEBYTECODE": ""}

@@ -39,7 +39,7 @@ from rafka.client import Producer, Worker
 with Producer(address) as producer:
     for number in range(jobs):
         producer.enqueue(queue, json.dumps({"id": number}))
-options = {"group_id": queue, "concurrency": threads, "prefetch": prefetch}
+options = {"group_id": queue, "declare": True, "concurrency": threads, "prefetch": prefetch}
 Worker(address, queue, handler=lambda record: handle(json.loads(record.value)), **options).run()
 """
 DRAMATIQ = """
@@ -77,7 +77,7 @@ def running(*words):
 def measure(python, program, server, address, *, threads, prefetch, jobs):
     """Run a worker on a new queue, and return its cost."""
     queue = f"jobs{os.urandom(4).hex()}"
-    with running(python, "-c", PRELUDE + program, address, queue, threads, prefetch, jobs) as worker:
+    with running(python, "-P", "-c", PRELUDE + program, address, queue, threads, prefetch, jobs) as worker:
         samples = []
         for _ in range(2):
             if not worker.stdout.readline():
@@ -92,13 +92,19 @@ def main():
     parser.add_argument("--jobs", type=int, default=4000)
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--redis-server")
+    parser.add_argument(
+        "--release", metavar="PYTHON", help="the interpreter of another installation of Rafka"
+    )
     arguments = parser.parse_args()
     with ExitStack() as stack:
         folder = Path(stack.enter_context(TemporaryDirectory()))
-        address = f"127.0.0.1:{steady_port()}"
-        options = "--listen", address, "--data-dir", folder / "data", "--console", "none"
-        broker = stack.enter_context(running(sys.executable, "-m", "rafka", "run", *options))
-        workers = {"rafka": (sys.executable, RAFKA, broker, address)}
+        workers = {}
+        for name, python in {"rafka": sys.executable, "release": arguments.release}.items():
+            if python:
+                address = f"127.0.0.1:{steady_port()}"
+                options = "--listen", address, "--data-dir", folder / name, "--console", "none"
+                broker = stack.enter_context(running(python, "-P", "-m", "rafka", "run", *options))
+                workers[name] = python, RAFKA, broker, address
         if arguments.redis_server:
             python, port = environment("dramatiq", "dramatiq[redis]==2.2.1", "hiredis"), steady_port()
             redis = stack.enter_context(

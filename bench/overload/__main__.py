@@ -45,7 +45,7 @@ from bench.overload import floods, memory, old_reads
 from bench.overload.figures import RAFKA, Figure, medians, table
 from bench.overload.testbed import Testbed
 from bench.side_by_side import machine
-from bench.side_by_side.results import KAFKA
+from bench.side_by_side.results import KAFKA, RELEASE
 from tools import build_speedups
 
 ROWS: dict[str, Callable[[Testbed], list[Figure]]] = {
@@ -88,6 +88,9 @@ def arguments() -> argparse.Namespace:
         "--batches", type=int, default=400_000, help="in the topic of replay and search (400000)"
     )
     parser.add_argument("--cores", type=float, default=0.25, help="for each node of the row cluster (0.25)")
+    parser.add_argument(
+        "--release", metavar="PYTHON", help="the interpreter of another installation of Rafka"
+    )
     parser.add_argument("--no-kafka", action="store_true", help="do not start Apache Kafka")
     parser.add_argument("--no-rafka", action="store_true", help="measure only Apache Kafka")
     parser.add_argument(
@@ -119,7 +122,7 @@ def arguments() -> argparse.Namespace:
 
 def measure(row: str, server: str, args: argparse.Namespace, generator: Path) -> list[Figure]:
     with tempfile.TemporaryDirectory(prefix="rafka-bench-") as directory:
-        testbed = Testbed(args, generator, Path(directory), is_kafka=server == KAFKA)
+        testbed = Testbed(args, generator, Path(directory), server)
         try:
             return ROWS[row](testbed)
         finally:
@@ -136,6 +139,7 @@ def main() -> int:
     servers = [
         name for name, is_left_out in ((KAFKA, args.no_kafka), (RAFKA, args.no_rafka)) if not is_left_out
     ]
+    servers += [RELEASE] if args.release else []
     rounds: dict[tuple[str, str], list[list[Figure]]] = {}
     failures = []
     for row, _, server in product(args.rows, range(args.rounds), servers):

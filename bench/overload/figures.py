@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from statistics import median
 
 from bench.side_by_side.report import line, number
-from bench.side_by_side.results import KAFKA
+from bench.side_by_side.results import KAFKA, RELEASE
 
 RAFKA = "Rafka"
 
@@ -53,13 +53,16 @@ def medians(rounds: list[list[Figure]]) -> list[Figure]:
 
 def table(results: dict[str, dict[str, list[Figure]]]) -> Iterator[str]:
     """Yield a line for each figure. `results` has the figures by row and server."""
-    yield line("row", "figure", KAFKA, RAFKA, "target")
-    yield "|---|---|--:|--:|---|"
+    others = [RELEASE] if any(RELEASE in by_server for by_server in results.values()) else []
+    yield line("row", "figure", KAFKA, RAFKA, "target", *others)
+    yield "|---|---|--:|--:|---|" + "--:|" * len(others)
     for row, by_server in results.items():
         of_kafka = {figure.title: figure for figure in by_server.get(KAFKA, [])}
         of_rafka = {figure.title: figure for figure in by_server.get(RAFKA, [])}
+        of_release = {figure.title: figure for figure in by_server.get(RELEASE, [])}
         for title, figure in (of_kafka | of_rafka).items():
             rafka_cell = str(of_rafka.get(title, ""))
             if rafka_cell and figure.misses_target(of_kafka.get(title)):
                 rafka_cell = f"**{rafka_cell}**"
-            yield line(row, title, str(of_kafka.get(title, "")), rafka_cell, figure.target)
+            more = [str(of_release.get(title, "")) for _ in others]
+            yield line(row, title, str(of_kafka.get(title, "")), rafka_cell, figure.target, *more)

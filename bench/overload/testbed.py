@@ -12,6 +12,7 @@ from pathlib import Path
 from bench.apache_kafka import Kafka
 from bench.peers import Nodes, Rafka, cpu_seconds
 from bench.side_by_side.loads import LOAD_S_MAX, LoadError
+from bench.side_by_side.results import KAFKA, RELEASE
 from bench.side_by_side.servers import AS_KAFKA
 from rafka.common.hosting.ports import steady_ports
 from rafka.common.tls.authority import TlsDirectory
@@ -21,27 +22,33 @@ from rafka.core.log.read.trust import TRUST_NS
 class Testbed:
     """Kafka or Rafka, with fresh data in `directory`."""
 
-    def __init__(self, args: argparse.Namespace, generator: Path, directory: Path, *, is_kafka: bool) -> None:
+    def __init__(self, args: argparse.Namespace, generator: Path, directory: Path, server: str) -> None:
         self.args = args
         self.generator = generator
         self.directory = directory
-        self.is_kafka = is_kafka
+        self.server = server
+        self.is_kafka = server == KAFKA
         self.brokers: Kafka | Rafka | Nodes | None = None
 
     def start(
         self, nodes: int = 1, settings: Sequence[str] = (), *, syncs_through_libc: bool = False
     ) -> None:
         build = "pure" if self.args.pure else "compiled"
+        release = self.args.release if self.server == RELEASE else None
         rafka_settings = [*AS_KAFKA, *settings, *self.args.settings]
         if self.is_kafka:
             flush = "fsync" if syncs_through_libc else "os"
             self._launch = partial(Kafka, self.directory, flush, nodes, settings)
         elif nodes == 1:
             driver = "trio" if syncs_through_libc else "auto"
-            self._launch = partial(Rafka, self.directory, "fsync", driver, rafka_settings, build=build)
+            self._launch = partial(
+                Rafka, self.directory, "fsync", driver, rafka_settings, build=build, release=release
+            )
         else:
             layout = argparse.Namespace(brokers=nodes, flush="fsync")
-            self._launch = partial(Nodes, self.directory, layout, rafka_settings, build=build)
+            self._launch = partial(
+                Nodes, self.directory, layout, rafka_settings, build=build, release=release
+            )
         self.brokers = self._launch()
 
     def start_with_tls(self, certificates: TlsDirectory) -> str:
@@ -58,7 +65,7 @@ class Testbed:
     @contextmanager
     def twin(self) -> Iterator["Testbed"]:
         """Provide a second testbed of the same kind during the block."""
-        twin = Testbed(self.args, self.generator, self.directory / "twin", is_kafka=self.is_kafka)
+        twin = Testbed(self.args, self.generator, self.directory / "twin", self.server)
         twin.directory.mkdir()
         try:
             yield twin

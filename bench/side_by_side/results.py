@@ -9,6 +9,7 @@ from rafka.common.tls.authority import TlsDirectory
 
 KAFKA = "Kafka"
 """The name of the server with which the others are compared."""
+RELEASE = "Rafka, other release"
 
 
 @dataclass(frozen=True)

@@ -14,7 +14,7 @@ from peers import Nodes, Rafka
 
 from bench.side_by_side import security
 from bench.side_by_side.machine import has_c_compiler
-from bench.side_by_side.results import KAFKA, Server
+from bench.side_by_side.results import KAFKA, RELEASE, Server
 from rafka.common.tls.authority import init_directory
 from rafka.core.api.metadata_response import (
     MetadataResponse,
@@ -95,7 +95,7 @@ class Launcher:
         if not self.args.release:
             return []
         server = self._rafka(nodes, "compiled", flush, settings, self.args.release)
-        return [replace(server, name="Rafka, other release", build="")]
+        return [replace(server, name=RELEASE, build="")]
 
     def _rafka(
         self, nodes: int, build: str, flush: str, settings: Sequence[str] = (), release: str | None = None

@@ -50,7 +50,7 @@ FIRST_RECORDS = 2000
 TABLE_S = 5
 
 
-def command_of(processor, workload_name, bootstrap, folder):
+def command_of(processor, workload_name, bootstrap, folder, python):
     arguments = [workload_name, bootstrap, folder / "state"]
     if processor == "rafka":
         run = [
@@ -62,7 +62,7 @@ def command_of(processor, workload_name, bootstrap, folder):
             "-b",
             bootstrap,
         ]
-        return [sys.executable, "-m", "rafka", *run]
+        return [python, "-m", "rafka", *run]
     if processor in REQUIREMENTS:
         return [environment(processor, REQUIREMENTS[processor]), APPS / f"with_{processor}.py", *arguments]
     from tests.jvm.support import LOGGING, compiled, jars
@@ -73,7 +73,7 @@ def command_of(processor, workload_name, bootstrap, folder):
 
 
 @contextmanager
-def contestant(processor, workload_name, records):
+def contestant(processor, workload_name, records, python=sys.executable):
     """Start a processor, yield a function that runs a round, and check the results."""
     workload = WORKLOADS[workload_name]()
     count = max(1, int(records * workload.share * SHARES[processor]))
@@ -94,7 +94,8 @@ def contestant(processor, workload_name, records):
         for topic in (workload.topic, "sensors", "out"):
             admin.create_topic(topic, partitions=PARTITIONS)
         write(bootstrap, "sensors", batches_of(table := workload.table()))
-        with started(command_of(processor, workload_name, bootstrap, folder), folder / "log") as process:
+        command = command_of(processor, workload_name, bootstrap, folder, python)
+        with started(command, folder / "log") as process:
             if table and processor == "bytewax":
                 time.sleep(TABLE_S)  # it does not order its inputs by time, so it must read the table first
             write(bootstrap, workload.topic, batches_of(workload.take(FIRST_RECORDS)))
@@ -116,6 +117,10 @@ def compare(workload_name, processors, options):
             )
             if processor == "kafka-streams":
                 warm_up(contestants[processor], options.warm_up)
+        if options.release:
+            contestants["release"] = stack.enter_context(
+                contestant("rafka", workload_name, options.records, options.release)
+            )
         return take_turns(contestants, options.rounds)
 
 
@@ -124,6 +129,9 @@ def main():
     parser.add_argument("--records", type=int, default=400_000)
     parser.add_argument("--only", default=",".join(SHARES))
     parser.add_argument("--workloads", default=",".join(WORKLOADS))
+    parser.add_argument(
+        "--release", metavar="PYTHON", help="the interpreter of another installation of Rafka"
+    )
     add_round_options(parser)
     options = parser.parse_args()
     processors, workload_names = options.only.split(","), options.workloads.split(",")
