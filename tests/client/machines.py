@@ -70,7 +70,9 @@ def is_interrupted(action, at):
 
     def interrupt(frame, event, _arg):
         is_ours = frame.f_globals.get("__name__", "").startswith("rafka.")
-        if is_ours and event in ("call", "c_return") and next(points) == at:
+        # Discarding an unfinished generator expression looks like a call, but Python handles no signal there.
+        is_call = event == "call" and frame.f_code.co_name != "<genexpr>"
+        if is_ours and (is_call or event == "c_return") and next(points) == at:
             raise KeyboardInterrupt
 
     try:
