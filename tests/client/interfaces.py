@@ -81,11 +81,25 @@ class Interface:
             return asyncio.run(steps())
         if self.name == "trio":
             return trio.run(steps)
-        try:
-            steps().send(None)
-        except StopIteration as end:
-            return end.value
-        raise AssertionError("a blocking client has nothing to await")
+        return run_at_once(steps)
+
+    async def until(self, condition):
+        """Wait for a condition, while the event loop drives the clients."""
+        for _ in attempts():
+            if condition():
+                return
+            if self.name != "blocking":
+                await {"asyncio": asyncio, "trio": trio}[self.name].sleep(0.001)
+        raise AssertionError("the condition never held")
+
+
+def run_at_once(steps):
+    """Run a coroutine function that has nothing to wait for, and return its result."""
+    try:
+        steps().send(None)
+    except StopIteration as end:
+        return end.value
+    raise AssertionError("the coroutine has waited")
 
 
 QUICK_GROUPS = {

@@ -58,6 +58,9 @@ class ShareConsumerMachine(ClientMachine):
         """The version of the metadata, the subscription and the assignment from which `_by_node` was made."""
         self._given: OrderedDict[tuple[str, int, int], LockedRecord] = OrderedDict()
         """The records that the application has and has not acknowledged, roughly in the order of expiry."""
+        self.deliveries = 0
+        """The number of polls that have found records. It tells an interrupted caller whether to `put_back`."""
+        self._last_taken: list[LockedRecord] = []
         self._readers: list[Pending[None]] = []
         """The results of `readable` on which callers wait for records."""
         self._demand = sharing.max_poll_records
@@ -109,13 +112,26 @@ class ShareConsumerMachine(ClientMachine):
             raise error
         limit = self.sharing.max_poll_records if max_records is None else max_records
         records: list[ShareRecord] = []
+        if self._has_records(now):
+            self._last_taken = []
+            self.deliveries += 1
         while len(records) < limit and self._has_records(now):
-            locked = self._inbox.records.popleft()
+            self._last_taken.append(locked := self._inbox.records[0])
+            self._inbox.records.popleft()
             self._given[record_key(locked.record)] = locked
             records.append(locked.record)
         self._demand = min(max(limit, 1), self.sharing.max_poll_records)
         self._was_empty = not records
         return records
+
+    def put_back(self) -> None:
+        """Undo an interrupted poll that has taken records. They would be accepted, although nobody has seen them."""
+        buffered = self._inbox.records
+        for locked in reversed(self._last_taken):
+            self._given.pop(record_key(locked.record), None)
+            if not buffered or buffered[0] is not locked:
+                buffered.appendleft(locked)
+        self._last_taken = []
 
     def readable(self) -> Pending[None]:
         """Fetch until `poll` has something to return or to raise."""

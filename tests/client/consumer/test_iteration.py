@@ -13,7 +13,7 @@ from rafka.client.consumer import cursor
 from rafka.client.errors import BrokerError, Closed
 from rafka.client.offsets import TopicPartition
 from rafka.core.errors import ErrorCode
-from tests.client.interfaces import until
+from tests.client.interfaces import run_at_once, until
 from tests.client.machines import is_interrupted, reading, requests, write
 from tests.client.model import ClusterModel
 
@@ -251,21 +251,25 @@ def test_a_revocation_comes_before_the_next_record(live, filled, monkeypatch, pr
 
 
 @pytest.mark.parametrize(
-    ("method", "taken"), [("__next__", 0), ("__next__", 1), ("poll", 0), ("poll_batches", 0)]
+    ("method", "taken"), [("__anext__", 0), ("__anext__", 1), ("poll", 0), ("poll_batches", 0)]
 )
-def test_ctrl_c_anywhere_in_a_blocking_call_leaves_its_records_unread(
-    live, filled, monkeypatch, method, taken
+def test_ctrl_c_anywhere_in_a_client_call_leaves_its_records_unread(
+    interface, live, filled, monkeypatch, method, taken
 ):
     monkeypatch.setattr(cursor, "LIFETIME_NS", 1 << 60)
     place = TopicPartition(filled, 0)
-    with blocking.Consumer(live.bootstrap, fetch_max_wait_ms=1) as consumer:
-        consumer.assign([place])
-        for at in count():
-            consumer.seek(place, 0)
-            until(lambda: consumer.machine._assigned[place].has_records)
-            for _ in range(taken):
-                next(consumer)
-            if not is_interrupted(getattr(consumer, method), at):
-                break
-            assert [record.offset for record in consumer.poll(30, 1)] == [taken], at
-    assert at > 3
+
+    async def steps():
+        async with interface.Consumer(live.bootstrap, fetch_max_wait_ms=1) as consumer:
+            consumer.assign([place])
+            for at in count():
+                consumer.seek(place, 0)
+                await interface.until(lambda: consumer.machine._assigned[place].has_records)
+                for _ in range(taken):
+                    await anext(consumer)
+                if not is_interrupted(partial(run_at_once, getattr(consumer, method)), at):
+                    break
+                assert [record.offset for record in await consumer.poll(30, 1)] == [taken], at
+        assert at > 3
+
+    interface.run(steps)

@@ -1,6 +1,8 @@
 """Share consumers against a real broker."""
 
 from contextlib import suppress
+from functools import partial
+from itertools import count
 
 import pytest
 from hypothesis import given
@@ -11,7 +13,8 @@ from rafka.client import GROUP, Admin, ClientError, CommitFailed, Producer, Shar
 from rafka.client.share.records import AcknowledgeKind
 from rafka.client.share.session import QueuedAcknowledgement, acknowledged_topics
 from rafka.core.errors import ConfigError
-from tests.client.interfaces import QUICK_GROUPS, take, until
+from tests.client.interfaces import QUICK_GROUPS, run_at_once, take, until
+from tests.client.machines import is_interrupted
 
 EXPLICIT = {"share_acknowledgement_mode": "explicit"}
 
@@ -62,6 +65,27 @@ def test_a_poll_accepts_the_last_one_and_an_exception_releases(live_admin, own, 
     assert live_admin.group_offsets(own)[own, 0] == 2
     with member() as consumer:
         assert seen(take(consumer, 1)) == [(b"c", 1)]
+
+
+@pytest.mark.parametrize("mode", ["implicit", "explicit"])
+def test_ctrl_c_anywhere_in_a_poll_leaves_its_records_for_the_next(interface, live, own, member, mode):
+    with Producer(live.bootstrap) as producer:
+        producer.send_batch(own, [b"more"] * 400, partition=0)
+    options = {"share_acknowledgement_mode": mode, "share_acquire_mode": "batch_optimized"}
+
+    async def steps():
+        async with member(interface.ShareConsumer, **options) as consumer:
+            records = [await anext(consumer) for _ in range(4)]  # the rest of the batch is buffered now
+            for at in count():
+                await consumer.commit()
+                if not is_interrupted(partial(run_at_once, partial(consumer.poll, 30, 2)), at):
+                    break
+                records += await consumer.poll(30, 1)
+        return records
+
+    records = interface.run(steps)
+    assert len(records) > 8
+    assert [(one.offset, one.delivery_count) for one in records] == [(n, 1) for n in range(len(records))]
 
 
 def test_markers_and_aborted_records_do_not_hold_the_queue_up(live, live_admin, own, member):
