@@ -7,9 +7,9 @@ and is run by one of the `drivers`. The names below are imported on first use.
 from typing import TYPE_CHECKING
 
 from rafka.client.exports import lazy_exports
+from rafka.core.config.resource_types import BROKER, GROUP
 
 if TYPE_CHECKING:
-    from rafka.client.admin import BROKER, GROUP
     from rafka.client.batches.reader import ConsumerBatch, ConsumerRecord
     from rafka.client.blocking import Admin, Consumer, Producer, ShareConsumer, View, Worker
     from rafka.client.consumer.callbacks import Assigned, Lost, Revoked
@@ -94,7 +94,6 @@ else:
             "producer.transaction": "ProducerTransaction",
             "share.records": "ShareRecord",
             "reports.transactions": "ActiveProducer TransactionDescription",
-            "admin": "BROKER GROUP",
             "settings": "EARLIEST LATEST",
             "reports.brokers": "BrokerStatus",
             "reports.health": "ClusterHealth",

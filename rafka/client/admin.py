@@ -44,6 +44,7 @@ from rafka.core.api.delete_records_response import DeleteRecordsResponse
 from rafka.core.api.delete_topics_response import DeleteTopicsResponse
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
+from rafka.core.config.resource_types import BROKER, TOPIC
 from rafka.core.errors import ErrorCode
 from rafka.core.security.acl.model import Acl, AclFilter
 from rafka.core.types import Now, is_lineage_group
@@ -58,10 +59,6 @@ if TYPE_CHECKING:
     from rafka.client.reports.transactions import ActiveProducer, TransactionDescription, TransactionOutcome
 
 T = TypeVar("T")
-TOPIC: Final = 2
-"""Kafka's resource type for topics; the next are those for brokers and groups."""
-BROKER: Final = 4
-GROUP: Final = 32
 REQUEST_MS: Final = 30_000
 """The value of the `timeout_ms` field of requests."""
 GONE: Final = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.GROUP_ID_NOT_FOUND)

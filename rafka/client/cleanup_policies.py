@@ -6,7 +6,7 @@ from rafka.client.configs import config_values, skip_refused
 from rafka.client.network.topology import Topology, metadata_request
 from rafka.client.script import Steps, call
 from rafka.core.api.metadata_response import MetadataResponse
-from rafka.core.metadata.image import TOPIC
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.security.acl.model import AclOperation, is_allowed
 
 POLICY = "cleanup.policy"

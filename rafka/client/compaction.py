@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 from rafka.client.cleanup_policies import POLICY, visible_cleanup_settings
 from rafka.client.configs import config_values, skip_refused
 from rafka.client.script import Steps
-from rafka.core.metadata.image import TOPIC
+from rafka.core.config.resource_types import TOPIC
 
 _LIMITS: Final = ("retention.ms", "retention.bytes")
 

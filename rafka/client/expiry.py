@@ -8,7 +8,7 @@ from rafka.client.network.topology import Topology
 from rafka.client.script import Steps
 from rafka.common.formats.units import time_text
 from rafka.core.append import FRESH_MS
-from rafka.core.metadata.image import TOPIC
+from rafka.core.config.resource_types import TOPIC
 
 
 def retention_ms(settings: Mapping[str, str | None]) -> float:

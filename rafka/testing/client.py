@@ -41,6 +41,7 @@ from rafka.core.api.offset_fetch_response import OffsetFetchResponse
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.api.produce_response import ProduceResponse
 from rafka.core.api.update_features_response import UpdateFeaturesResponse
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.record.builder import Record, build_batch
@@ -58,7 +59,6 @@ R = TypeVar("R", bound=Message)
 T = TypeVar("T")
 FETCH_BYTES = 1 << 20
 REQUEST_MS = 10_000
-TOPIC_RESOURCE = 2
 
 
 class SecurePort(NamedTuple):
@@ -108,9 +108,7 @@ def delete_topic(port: HelperPort, topic: MetadataResponseTopic) -> None:
 
 def topic_configs(port: HelperPort, name: str) -> dict[str, str | None]:
     """Return all settings of a topic."""
-    (result,) = _perform(
-        port, describe_configs([(TOPIC_RESOURCE, name)], on_refusal=check_as(f"topic {name}"))
-    )
+    (result,) = _perform(port, describe_configs([(TOPIC, name)], on_refusal=check_as(f"topic {name}")))
     return {config.name: config.value for config in result.configs}
 
 

@@ -9,8 +9,8 @@ from rafka.client.blocking.session import ClusterSession
 from rafka.client.errors import ClientError
 from rafka.client.script import RequestStep
 from rafka.core.backup.catalogue import read_catalogue, read_sources
+from rafka.core.config.resource_types import BROKER
 from rafka.core.config.restoring import RESTORE_CLIENT_ID
-from rafka.core.metadata.image import BROKER
 from rafka.sim.backup.restored import perform_at_once
 from rafka.sim.clients.library_driver import WALL_MS
 from rafka.sim.mirrors.site import _Command

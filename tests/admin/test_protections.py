@@ -25,8 +25,8 @@ from rafka.core.backup.protections import (
     suspend_tenant_expiry,
 )
 from rafka.core.backup.reads import DamagedBackup
+from rafka.core.config.resource_types import BROKER
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.image import BROKER
 from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.metadata.topics.names import AUDIT_TOPIC
 from rafka.core.security.acl.model import Acl, AclOperation, ResourceType

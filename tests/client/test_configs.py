@@ -5,7 +5,7 @@ import pytest
 from rafka.client.configs import alter_configs, config_values, setting_steps, skip_deleted, skip_refused
 from rafka.client.errors import BrokerError, NotThere, check, check_exists
 from rafka.core.config import resolve
-from rafka.core.metadata.image import TOPIC
+from rafka.core.config.resource_types import TOPIC
 from tests.core.node.world import World
 
 KEYS = ["retention.ms", "cleanup.policy"]

@@ -18,7 +18,7 @@ from rafka.core.api.alter_partition_reassignments_request import (
 from rafka.core.api.alter_partition_reassignments_response import AlterPartitionReassignmentsResponse
 from rafka.core.backup.catalogue import read_catalogue, read_sources
 from rafka.core.config.combinations import SWITCHED_ON, TopicKind, TopicOperation
-from rafka.core.metadata.image import BROKER
+from rafka.core.config.resource_types import BROKER
 from rafka.core.node.backup.restore import plan_restoration
 from rafka.core.node.quorum.config import DIRECTORY
 from rafka.core.raft.voters import NO_VOTERS

@@ -6,7 +6,7 @@ from rafka.client import make_consumer, make_share_consumer
 from rafka.client.batches.fetch import batches_in
 from rafka.client.offsets import EARLIEST, TopicPartition
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
-from rafka.core.metadata.image import GROUP
+from rafka.core.config.resource_types import GROUP
 from rafka.sim.clients.library_driver import TimedWait
 from rafka.sim.native.terminal import LineTerminal
 from tests.combinations.cases import ReaderKind

@@ -4,8 +4,8 @@ from rafka.client import make_producer
 from rafka.client.erasure import erase_keys, erasure_status
 from rafka.client.offsets import TopicPartition
 from rafka.core.config.combinations import TopicKind, TopicState, with_implied
+from rafka.core.config.resource_types import BROKER
 from rafka.core.config.topic import kinds_in
-from rafka.core.metadata.image import BROKER
 from rafka.core.tenant.image import TENANT
 from rafka.core.tenant.names import prefix_for
 from rafka.sim.clients.scripted_client import Wait

@@ -9,7 +9,7 @@ from rafka.core.api.share_fetch_request import FetchPartition, FetchTopic, Share
 from rafka.core.api.share_fetch_response import ShareFetchResponse
 from rafka.core.api.share_group_heartbeat_request import ShareGroupHeartbeatRequest
 from rafka.core.api.share_group_heartbeat_response import ShareGroupHeartbeatResponse
-from rafka.core.metadata.image import GROUP
+from rafka.core.config.resource_types import GROUP
 from rafka.core.share.acknowledgements import ACCEPT, REJECT
 
 JOBS = [b"job %d" % number for number in range(5)]

@@ -11,7 +11,7 @@ from rafka.admin.mirrors.consistent import (
 from rafka.admin.mirrors.failover import fail_over, promote
 from rafka.client.errors import ClientError
 from rafka.core.api.cut_logs_response import CutLogsResponse
-from rafka.core.metadata.image import GROUP
+from rafka.core.config.resource_types import GROUP
 from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.node.backup import cut_service
 from tests.mirrors.pair import CODECS, cut, sites

@@ -10,8 +10,8 @@ from rafka.client import make_producer
 from rafka.client.errors import BrokerError, ClientError
 from rafka.client.mirror_status import alter_mirror
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
+from rafka.core.config.resource_types import BROKER
 from rafka.core.metadata.features import PREVIOUS_RELEASE
-from rafka.core.metadata.image import BROKER
 from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.node.free_space import INTERVAL_NS
 from rafka.core.node.mirrors.point_floor import PointFloor

@@ -20,8 +20,8 @@ from rafka.core.api.consumer_group_heartbeat_response import ConsumerGroupHeartb
 from rafka.core.api.describe_user_scram_credentials_request import DescribeUserScramCredentialsRequest
 from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
 from rafka.core.api.update_mirror_request import SourceEntity, SourceEntityValue
+from rafka.core.config.resource_types import GROUP
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.image import GROUP
 from rafka.core.metadata.mirrors.entities import local_entities, marked_entities
 from rafka.core.metadata.mirrors.model import Mirror, MirrorAction
 from rafka.core.node.mirrors.copier import PartitionCopier

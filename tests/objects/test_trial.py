@@ -14,7 +14,7 @@ from rafka.admin.backup import trial
 from rafka.admin.backup.reader import BackupReader
 from rafka.core.backup.metadata import image_of
 from rafka.core.backup.reads import BackupError, delete
-from rafka.core.metadata.image import BROKER
+from rafka.core.config.resource_types import BROKER
 from rafka.core.metadata.records import encode
 from rafka.core.stored.config_record import ConfigRecord
 from tests.cli import process

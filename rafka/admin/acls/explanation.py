@@ -15,11 +15,11 @@ from typing import Protocol
 import attrs
 
 from rafka.admin.acls.arguments import command_for, resource_text
-from rafka.client.admin import BROKER
 from rafka.client.blocking import Admin
 from rafka.client.errors import BrokerError
 from rafka.client.security.matching import operations_of, registry_of, why_exempt, word_of
 from rafka.common.formats.shown_text import printable
+from rafka.core.config.resource_types import BROKER
 from rafka.core.config.security.authorization import (
     ALLOW_EVERYONE,
     SUPER_USERS,

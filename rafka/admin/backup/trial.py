@@ -34,6 +34,7 @@ from rafka.core.backup.names import PointId
 from rafka.core.backup.protections import suspend_tenant_expiry
 from rafka.core.backup.rows import Cut
 from rafka.core.config.remote.store import STORE_URL
+from rafka.core.config.resource_types import BROKER, TOPIC
 from rafka.core.config.restoring import RESTORE_MARK
 from rafka.core.config.security.authorization import AUTHORIZER
 from rafka.core.config.security.encryption import KEY_FILE, KEY_PROVIDER, KEYS
@@ -42,7 +43,7 @@ from rafka.core.config.settings import Settings
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.configs.encryption import keyring_of, missing_keys
-from rafka.core.metadata.image import BROKER, TOPIC, Image
+from rafka.core.metadata.image import Image
 from rafka.core.metadata.opaque_records import QUOTA
 from rafka.core.node.backup.restore import Restoration, plan_restoration
 from rafka.core.raft.voters import NO_VOTERS

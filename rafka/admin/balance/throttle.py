@@ -19,7 +19,6 @@ from typing import TypeAlias
 
 from rafka.admin.balance.planner import Move
 from rafka.admin.balance.reassignments import described, targets
-from rafka.client.admin import BROKER, TOPIC
 from rafka.client.admin_requests import ConfigResourceKey
 from rafka.client.configs import (
     APPEND,
@@ -33,6 +32,7 @@ from rafka.client.configs import (
 )
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.script import Steps
+from rafka.core.config.resource_types import BROKER, TOPIC
 from rafka.core.config.throttled import ALL, FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS
 
 RATES = LEADER_RATE, FOLLOWER_RATE

@@ -4,7 +4,6 @@ Each public function is a script: a generator that yields requests, is sent thei
 """
 
 from rafka.admin.health_data import as_data
-from rafka.client.admin import BROKER, TOPIC
 from rafka.client.admin_requests import (
     describe_configs_request,
     describe_log_dirs_request,
@@ -20,6 +19,7 @@ from rafka.client.script import Steps, call
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse, DescribeConfigsResult
 from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResponse
 from rafka.core.api.list_groups_response import ListGroupsResponse
+from rafka.core.config.resource_types import BROKER, TOPIC
 from rafka.core.config.security.secret import HIDDEN
 
 DETAILS_MAX = 200

@@ -20,7 +20,6 @@ from rafka.admin.contents.state import (
     OwnSettings,
     WantedContents,
 )
-from rafka.client.admin import BROKER, GROUP, TOPIC
 from rafka.client.admin_requests import describe_user_scram_credentials_request
 from rafka.client.configs import EVERY_BROKER, describe_configs
 from rafka.client.errors import ClientError, NotAuthorized, Unsupported, check, is_retriable
@@ -39,6 +38,7 @@ from rafka.client.security.users import credentials_by_user
 from rafka.core.api.describe_configs_response import DescribeConfigsResult
 from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
 from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.config.resource_types import BROKER, GROUP, TOPIC
 from rafka.core.config.restoring import RESTORE_MARK
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.config.topic import MIRROR_MARKS, MIRROR_STATE, STOPPED

@@ -27,7 +27,7 @@ from rafka.admin.contents.actions import (
     TopicDeletion,
 )
 from rafka.admin.contents.observer import BATCH
-from rafka.client.admin import BROKER, GROUP, REQUEST_MS, TOPIC
+from rafka.client.admin import REQUEST_MS
 from rafka.client.admin_requests import (
     TopicToCreate,
     create_partitions_request,
@@ -48,6 +48,7 @@ from rafka.core.api.create_acls_response import CreateAclsResponse
 from rafka.core.api.create_partitions_response import CreatePartitionsResponse
 from rafka.core.api.create_topics_response import CreateTopicsResponse
 from rafka.core.api.delete_topics_response import DeleteTopicsResponse
+from rafka.core.config.resource_types import BROKER, GROUP, TOPIC
 from rafka.core.config.security.secret import Secret
 from rafka.core.config.topic import STOPPED
 from rafka.core.errors import ErrorCode, RafkaError

@@ -18,7 +18,7 @@ from rafka.client.offsets import TopicPartition
 from rafka.client.reports.topic_scan import offset_ranges, scan_batches, scan_topic
 from rafka.client.script import call
 from rafka.core.api.metadata_response import MetadataResponse
-from rafka.core.metadata.image import TOPIC
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.record.reader import RecordRow
 from rafka.core.security.acl.model import AclOperation, is_allowed
 from rafka.net.compression import Compression

@@ -33,10 +33,10 @@ from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListedGroup, ListGroupsResponse
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse
 from rafka.core.config import resolve
+from rafka.core.config.resource_types import BROKER, GROUP, TOPIC
 from rafka.core.config.security.authorization import SUPER_USERS
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.metadata.features import release_of, supported_in, versions_request
-from rafka.core.metadata.image import BROKER, GROUP, TOPIC
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
 from rafka.core.quota.entity import entity_of, entity_text
 from rafka.core.security.acl.model import Acl, AclFilter

@@ -16,13 +16,13 @@ from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.config import resolve
 from rafka.core.config.from_kafka import PROVIDERS, differing_defaults, unapplied_changes
 from rafka.core.config.quorum import STATIC_QUORUM_REMEDY
+from rafka.core.config.resource_types import BROKER, TOPIC
 from rafka.core.config.settings import judge_setting
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.errors import ConfigError, RafkaError
 from rafka.core.log.recovery.inspection import OLD_FORMAT_REMEDY
 from rafka.core.log.recovery.segment_scan import OLD_FORMAT, is_old_message
 from rafka.core.metadata import features
-from rafka.core.metadata.image import BROKER, TOPIC
 
 FAILS: Final = MoveOutcome.FAILS
 IGNORED: Final = MoveOutcome.IGNORED

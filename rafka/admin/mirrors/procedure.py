@@ -21,9 +21,9 @@ from rafka.client.network.topology import TopicLeaders, Topology, metadata_reque
 from rafka.client.offsets import LATEST, TopicPartition, ask_leaders
 from rafka.client.script import RequestStep, Steps, call
 from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.topic import READ_ONLY
 from rafka.core.errors import ErrorCode, RafkaError
-from rafka.core.metadata.image import TOPIC
 
 T = TypeVar("T")
 P = ParamSpec("P")

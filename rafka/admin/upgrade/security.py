@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator, Mapping
 
-from rafka.client.admin import BROKER
 from rafka.client.configs import config_values, skip_refused
 from rafka.client.network.topology import Topology
 from rafka.client.reports.probes.prober import impatient
@@ -11,6 +10,7 @@ from rafka.common.formats.settings.exposure import open_listeners, why_metrics_a
 from rafka.common.formats.settings.idle_protections import idle_protections
 from rafka.core.config.quorum import controller_names
 from rafka.core.config.resolve import STATIC
+from rafka.core.config.resource_types import BROKER
 
 
 def security_repairs(topology: Topology) -> Steps[list[str]]:

@@ -30,7 +30,7 @@ from rafka.client.reports.records import offsets_at
 from rafka.client.script import PROBE_MS, Steps, call
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
-from rafka.core.metadata.image import GROUP
+from rafka.core.config.resource_types import GROUP
 from rafka.core.record.compression import Codecs
 from rafka.core.tenant.names import name_beside
 

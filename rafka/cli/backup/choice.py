@@ -7,9 +7,9 @@ from rafka.cli.lineage import known_lineage
 from rafka.cli.network.connection import BrokerConnection
 from rafka.core.backup.choice import backup_filter
 from rafka.core.config.remote.store import BACKUP_EXCLUDE, BACKUP_INCLUDE, chooses_topics
+from rafka.core.config.resource_types import BROKER
 from rafka.core.config.setting import entries
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.image import BROKER
 from rafka.core.regex.syntax import PatternError
 from rafka.programs.results.harm import harm_of_partial_backup, state_patterns
 

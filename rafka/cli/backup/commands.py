@@ -39,9 +39,9 @@ from rafka.core.backup.replay import plan_replay, replay
 from rafka.core.backup.rows import Cut, LogKey
 from rafka.core.backup.segments import read_pins
 from rafka.core.config.remote import store
+from rafka.core.config.resource_types import BROKER
 from rafka.core.config.setting import entries
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.image import BROKER
 from rafka.core.record.batch import Batch
 from rafka.core.script import Script
 

@@ -18,6 +18,7 @@ from rafka.client.reports.usage import log_dirs
 from rafka.common.formats.address import join_address
 from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResult
 from rafka.core.config.loggers import NOTE_LEVELS
+from rafka.core.config.resource_types import BROKER, BROKER_LOGGER
 from rafka.core.errors import ErrorCode, RafkaError
 
 Directories = Mapping[int, Sequence[DescribeLogDirsResult]]
@@ -78,9 +79,9 @@ def config(
     with ConnectionPool(bootstrap, []) as cluster:
         node_id = min(_selected(cluster, node))
         connection = cluster.node(node_id)
-        resource = configs.ConfigTarget(configs.BROKER, str(node_id))
+        resource = configs.ConfigTarget(BROKER, str(node_id))
         if changes:
-            target = configs.ConfigTarget(configs.BROKER, "") if node is None else resource
+            target = configs.ConfigTarget(BROKER, "") if node is None else resource
             _change(connection, target, resource, changes)
             if as_json:
                 show_json({"broker": node, "changed": changes})
@@ -132,7 +133,7 @@ def loggers(
     with ConnectionPool(bootstrap, []) as cluster:
         for node_id in sorted(_selected(cluster, node)):
             connection = cluster.node(node_id)
-            resource = configs.ConfigTarget(configs.BROKER_LOGGER, str(node_id))
+            resource = configs.ConfigTarget(BROKER_LOGGER, str(node_id))
             if changes:
                 configs.alter(connection, resource, changes)
             rows += (

@@ -17,11 +17,10 @@ from rafka.client.admin_requests import (
 from rafka.common.formats.units import setting_in_base_unit
 from rafka.core.api.describe_configs_response import DescribeConfigsResourceResult, DescribeConfigsResponse
 from rafka.core.api.incremental_alter_configs_response import IncrementalAlterConfigsResponse
+from rafka.core.config.resource_types import BROKER, BROKER_LOGGER
 from rafka.core.config.setting import nearest
 from rafka.core.errors import RafkaError
 
-TOPIC, BROKER, BROKER_LOGGER, GROUP = 2, 4, 8, 32
-"""Kafka's config resource types."""
 SET, DELETE, APPEND, SUBTRACT = range(4)
 """The operations of IncrementalAlterConfigs."""
 OWN, GROUPS_OWN = 1, 8

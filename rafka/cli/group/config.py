@@ -11,6 +11,7 @@ from rafka.cli.options import suggested, with_broker
 from rafka.client.dead_letters.letters import QUEUE_SETTING
 from rafka.client.errors import NotAuthorized
 from rafka.client.share.declaration import prepare_dead_letters
+from rafka.core.config.resource_types import GROUP
 from rafka.core.tenant.names import name_beside
 
 
@@ -45,4 +46,4 @@ def config(
             )
         for change in changes:
             click.echo(change, err=as_json)
-    configs.show_or_change(bootstrap, configs.ConfigTarget(configs.GROUP, name), pairs, keys, as_json=as_json)
+    configs.show_or_change(bootstrap, configs.ConfigTarget(GROUP, name), pairs, keys, as_json=as_json)

@@ -29,8 +29,8 @@ from rafka.client.configs import alter_configs, check_as, setting_steps
 from rafka.client.expiry import expiry_refusal, oldest_kept_ms
 from rafka.common.formats.stream import InputError, InputRecord, chunks_of, fraction_read
 from rafka.core.append import FRESH_MS
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.image import TOPIC
 from rafka.core.record.builder import Record
 from rafka.core.record.compression import CODEC_NAMES
 from rafka.core.record.reader import Headers

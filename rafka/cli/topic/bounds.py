@@ -17,6 +17,7 @@ from rafka.cli.terminal.output import show_json, show_table
 from rafka.client.admin_requests import describe_configs_request
 from rafka.client.reports.tenants import tenant_settings
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
+from rafka.core.config.resource_types import BROKER, TOPIC
 from rafka.core.config.security.topic_bounds import (
     BOUND_SETTINGS,
     PARTITIONS,
@@ -85,7 +86,7 @@ def _cluster_bounds(cluster: ConnectionPool) -> list[TopicBound]:
     by_broker: dict[int, list[TopicBound]] = {}
     for node in sorted(cluster.nodes):
         try:
-            broker = configs.ConfigTarget(configs.BROKER, str(node))
+            broker = configs.ConfigTarget(BROKER, str(node))
             settings = configs.describe(cluster.node(node), broker, list(BOUND_SETTINGS))
         except Unavailable as error:
             click.echo(f"warning: the topic policy of broker {node} is left out: {error}", err=True)
@@ -119,7 +120,7 @@ def _topic_values(cluster: ConnectionPool, names: list[str]) -> Iterator[tuple[s
     """Yield each topic with its numbers of partitions and replicas, and some of its settings. Raises RafkaError."""
     topics = {topic.name or "": topic.partitions for topic in cluster.described.topics if topic.partitions}
     request = describe_configs_request(
-        [(configs.TOPIC, topic) for topic in sorted(topics.keys() - BROKERS_TOPICS)], names
+        [(TOPIC, topic) for topic in sorted(topics.keys() - BROKERS_TOPICS)], names
     )
     for result in cluster.any.call(request, DescribeConfigsResponse).results:
         if result.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:  # deleted since it was listed

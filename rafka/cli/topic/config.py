@@ -7,6 +7,7 @@ from rafka.cli.command import Command
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.options import suggested, with_broker
 from rafka.client.safety import refuse
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
 
 
@@ -34,4 +35,4 @@ def config(
 
         with ConnectionPool(bootstrap, []) as cluster:
             refuse(perform(cluster, copies_left_plain, {name: key}))
-    configs.show_or_change(bootstrap, configs.ConfigTarget(configs.TOPIC, name), pairs, keys, as_json=as_json)
+    configs.show_or_change(bootstrap, configs.ConfigTarget(TOPIC, name), pairs, keys, as_json=as_json)

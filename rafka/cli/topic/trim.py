@@ -16,6 +16,7 @@ from rafka.cli.timestamps import read_moment
 from rafka.client.admin_requests import delete_records_request
 from rafka.client.offsets import EARLIEST, LATEST
 from rafka.core.api.delete_records_response import DeleteRecordsResponse
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.errors import RafkaError
 
 
@@ -98,7 +99,7 @@ def trim(  # noqa: PLR0913 – one parameter for each option
 
 def _check_policy(cluster: ConnectionPool, name: str) -> None:
     """Raise RafkaError for a topic that cannot be trimmed; a broker would say no more than POLICY_VIOLATION."""
-    target = configs.ConfigTarget(configs.TOPIC, name)
+    target = configs.ConfigTarget(TOPIC, name)
     entries = configs.describe(cluster.any, target, ["cleanup.policy", "legal.hold"])
     settings = {entry.name: entry.value for entry in entries}
     if settings.get("legal.hold") == "preserve":

@@ -14,6 +14,7 @@ from rafka.client.reports.descriptions import (
     GroupListing,
     TopicDescription,
 )
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.security.acl.model import Acl, AclFilter
 
 if TYPE_CHECKING:
@@ -78,13 +79,11 @@ class Admin(AsyncClient[admin.AdminMachine]):
         """
         await self._result(self.machine.revoke_user(name, self._now(), forget=forget))
 
-    async def describe_configs(self, name: str, kind: int = admin.TOPIC) -> dict[str, ConfigEntry]:
+    async def describe_configs(self, name: str, kind: int = TOPIC) -> dict[str, ConfigEntry]:
         """Return the configs of a topic. With `kind=GROUP` or `kind=BROKER`, `name` is a group or a broker id."""
         return await self._result(self.machine.describe_configs(name, self._now(), kind=kind))
 
-    async def alter_configs(
-        self, name: str, changes: Mapping[str, str | None], kind: int = admin.TOPIC
-    ) -> None:
+    async def alter_configs(self, name: str, changes: Mapping[str, str | None], kind: int = TOPIC) -> None:
         """Set configs atomically. None resets a config to its default."""
         await self._result(self.machine.alter_configs(name, changes, self._now(), kind=kind))
 

@@ -21,6 +21,7 @@ from rafka.client.script import Steps
 from rafka.client.settings import (
     ClientOptions,
 )
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.security.acl.model import Acl, AclFilter
 
 if TYPE_CHECKING:
@@ -105,11 +106,11 @@ class Admin(BlockingClient[admin.AdminMachine]):
         """
         self._wait(lambda: self.machine.revoke_user(name, self._now(), forget=forget))
 
-    def describe_configs(self, name: str, kind: int = admin.TOPIC) -> dict[str, ConfigEntry]:
+    def describe_configs(self, name: str, kind: int = TOPIC) -> dict[str, ConfigEntry]:
         """Return the configs of a topic. With `kind=GROUP` or `kind=BROKER`, `name` is a group or a broker id."""
         return self._wait(lambda: self.machine.describe_configs(name, self._now(), kind=kind))
 
-    def alter_configs(self, name: str, changes: Mapping[str, str | None], kind: int = admin.TOPIC) -> None:
+    def alter_configs(self, name: str, changes: Mapping[str, str | None], kind: int = TOPIC) -> None:
         """Set configs atomically. None resets a config to its default."""
         self._wait(lambda: self.machine.alter_configs(name, changes, self._now(), kind=kind))
 

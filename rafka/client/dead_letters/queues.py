@@ -20,8 +20,8 @@ from rafka.client.lineage.survey import LineageDetail
 from rafka.client.network.topology import Topology
 from rafka.client.reports.topic_scan import offset_ranges
 from rafka.client.script import Steps
+from rafka.core.config.resource_types import TOPIC as TOPIC_RESOURCE
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.image import TOPIC as TOPIC_RESOURCE
 from rafka.core.record.compression import Codecs
 
 DESCRIBED_TOPICS_MAX: Final = 1000

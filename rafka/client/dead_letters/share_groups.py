@@ -11,8 +11,8 @@ from rafka.client.dead_letters.letters import QUEUE_ENABLED, QUEUE_SETTING
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.script import PROBE_MS, Steps
+from rafka.core.config.resource_types import BROKER, GROUP, TOPIC
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.image import BROKER, GROUP, TOPIC
 from rafka.core.tenant.names import name_beside, visible_name
 
 QUEUE_PREFIX: Final = "errors.deadletterqueue.topic.name.prefix"

@@ -16,8 +16,8 @@ from rafka.client.offsets import TopicPartition
 from rafka.client.reports.records import fetch_batches
 from rafka.client.script import Steps, call
 from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseTopic
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.image import TOPIC
 from rafka.core.record.builder import Record
 from rafka.core.record.compression import Codecs
 from rafka.core.record.reader import RecordRow

@@ -16,7 +16,7 @@ from rafka.client.reports.records import offsets_at
 from rafka.client.reports.topic_scan import offset_ranges
 from rafka.client.script import PROBE_MS, Steps, call
 from rafka.core.api.delete_records_response import DeleteRecordsResponse
-from rafka.core.metadata.image import TOPIC
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.record.compression import Codecs
 
 KEPT_MS: Final = 7 * 86_400_000

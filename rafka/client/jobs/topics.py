@@ -14,7 +14,7 @@ from rafka.client.protections import need_encrypted_outputs
 from rafka.client.script import Steps
 from rafka.client.share.finished_jobs import JOB_TOPIC_MARK
 from rafka.core.config import resolve
-from rafka.core.metadata.image import TOPIC
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.tenant.names import prefix_of
 
 DISPATCHER_SUFFIX: Final = "-jobs-dispatcher"

@@ -16,7 +16,7 @@ from rafka.client.reports.topic_scan import offset_ranges
 from rafka.client.script import Steps
 from rafka.client.share.finished_jobs import JOB_TOPIC_MARK
 from rafka.client.share.offsets import start_offsets
-from rafka.core.metadata.image import TOPIC
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.record.compression import Codecs
 from rafka.core.security.acl.model import AclOperation, is_allowed
 

@@ -25,6 +25,7 @@ from rafka.core.api.describe_user_scram_credentials_request import (
 )
 from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
 from rafka.core.client_identity import ANONYMOUS
+from rafka.core.config.resource_types import BROKER
 from rafka.core.config.security.authorization import (
     AUTHORIZER,
     NODE_USER,
@@ -34,7 +35,6 @@ from rafka.core.config.security.authorization import (
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import Entropy
 from rafka.core.message import Message
-from rafka.core.metadata.image import BROKER
 from rafka.core.security.acl.model import AclOperation
 from rafka.core.security.sasl.scram import SCRAM_MECHANISMS
 

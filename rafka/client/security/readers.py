@@ -8,9 +8,9 @@ from rafka.client.script import Steps, call
 from rafka.client.security.acls import describe_acls
 from rafka.core.api.describe_cluster_request import DescribeClusterRequest
 from rafka.core.api.describe_cluster_response import DescribeClusterResponse
+from rafka.core.config.resource_types import BROKER
 from rafka.core.config.security.authorization import ALLOW_EVERYONE, AuthorizationSettings
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.image import BROKER
 from rafka.core.security.acl.authorizer import Authorizer
 from rafka.core.security.acl.index import AclIndex
 from rafka.core.security.acl.model import (

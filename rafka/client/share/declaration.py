@@ -21,9 +21,9 @@ from rafka.client.share.finished_jobs import JOB_TOPIC_MARK
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.config import resolve
 from rafka.core.config.group import COPIES_RECORDS, ISOLATION_LEVEL, OFFSET_RESET, RETRY_BACKOFF
+from rafka.core.config.resource_types import BROKER, GROUP, TOPIC
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.features import SHARE_FEATURE, versions_request
-from rafka.core.metadata.image import BROKER, GROUP, TOPIC
 from rafka.core.tenant.names import visible_name
 
 READER_SETTINGS: Final = {OFFSET_RESET: "earliest", ISOLATION_LEVEL: "read_committed"}

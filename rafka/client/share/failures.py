@@ -9,8 +9,8 @@ from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.script import Steps, persist
 from rafka.client.share.records import ShareRecord
+from rafka.core.config.resource_types import GROUP
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.image import GROUP
 from rafka.core.time_units import MS
 from rafka.core.types import Now
 

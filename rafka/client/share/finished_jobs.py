@@ -20,7 +20,7 @@ from rafka.core.api.describe_cluster_response import DescribeClusterResponse
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.api.metadata_response import MetadataResponse
-from rafka.core.metadata.image import GROUP, TOPIC
+from rafka.core.config.resource_types import GROUP, TOPIC
 from rafka.core.record.compression import Codecs
 from rafka.core.security.acl.model import AclOperation, is_allowed
 

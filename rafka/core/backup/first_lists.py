@@ -14,10 +14,11 @@ from rafka.core.backup.metadata import first_state
 from rafka.core.backup.names import PointId
 from rafka.core.backup.rows import Cut
 from rafka.core.backup.segments import ExtentsByLog
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.coordinator.extents.records import ListHead, extent_record, head_record
 from rafka.core.coordinator.shard import ShardRecord
 from rafka.core.message import Message
-from rafka.core.metadata.image import TOPIC, Image
+from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.extents_home import lender_record
 from rafka.core.metadata.topics.extents_topic import EXTENTS_CONFIGS
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS

@@ -16,13 +16,14 @@ from rafka.core.backup.rows import Cut, LogKey
 from rafka.core.config.remote.store import BACKUP_ENABLE
 from rafka.core.config.remote.tiering import DISKLESS, IS_TIERED, check_tiering, is_diskless, is_tiered
 from rafka.core.config.resolve import effective
+from rafka.core.config.resource_types import BROKER, MIRROR, RECEIPT_FACTS, TOPIC
 from rafka.core.config.security.erasures import STORED
 from rafka.core.config.topic import MIRROR_STATE, READ_ONLY, RECEIPTS
 from rafka.core.config.transfers import TRANSFERS, SettingFate
 from rafka.core.errors import ConfigError
 from rafka.core.message import Message
 from rafka.core.message.base import replaced
-from rafka.core.metadata.image import BROKER, MIRROR, NO_BROKER, NO_LEADER, RECEIPT_FACTS, TOPIC, Image
+from rafka.core.metadata.image import NO_BROKER, NO_LEADER, Image
 from rafka.core.metadata.opaque_records import ERASURE, STORE_FACTS, TIERING_END
 from rafka.core.metadata.records import decode, encode
 from rafka.core.metadata.snapshot import records_of_image

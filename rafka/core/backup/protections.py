@@ -16,12 +16,13 @@ from rafka.core.backup.catalogue import Catalogue
 from rafka.core.backup.metadata import RETENTION, image_of
 from rafka.core.backup.points import read_state
 from rafka.core.config.resolve import topic_defaults
+from rafka.core.config.resource_types import BROKER, TOPIC
 from rafka.core.config.security.encryption import ENCRYPTION_KEY, KEY_IDS
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.setting import entries
 from rafka.core.config.topic import LEGAL_HOLD, PRESERVE, READ_ONLY, SCHEMA_VALIDATION
 from rafka.core.message import Message
-from rafka.core.metadata.image import BROKER, TOPIC, Image, TopicImage
+from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.metadata.opaque_records import USER
 from rafka.core.metadata.topics.histories import earlier_ids
 from rafka.core.script import Script

@@ -6,6 +6,7 @@
     group.py            the settings of one group
     group_protocols.py  their defaults and bounds on the broker
     unserved.py         Kafka's settings that have no effect here
+    resource_types.py   the kinds of things that have settings
     resolve.py          the precedence between topic, broker and default values
     settings.py         a node's settings as one validated value
     quorum.py           roles, controllers and their listeners

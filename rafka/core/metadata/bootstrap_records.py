@@ -18,6 +18,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from rafka.core.config.broker import AUTO_UPGRADE, BROKER_SETTINGS
+from rafka.core.config.resource_types import BROKER
 from rafka.core.config.settings import Listener, Settings
 from rafka.core.errors import RafkaError
 from rafka.core.machine import Entropy
@@ -30,7 +31,7 @@ from rafka.core.metadata.features import (
     METADATA_FEATURE,
     RELEASE_FEATURE,
 )
-from rafka.core.metadata.image import BROKER, NO_LEADER, BrokerImage, Endpoint, Image, registered
+from rafka.core.metadata.image import NO_LEADER, BrokerImage, Endpoint, Image, registered
 from rafka.core.metadata.records import METADATA_VERSION
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.feature_level_record import FeatureLevelRecord

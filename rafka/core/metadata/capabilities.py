@@ -26,6 +26,7 @@ from rafka.core.config.group import RETRY_BACKOFF, RETRY_BACKOFF_MAX
 from rafka.core.config.racks import CLUSTER_WIDE, LEADER_RACK
 from rafka.core.config.remote.store import STORE_URL, is_backed_up
 from rafka.core.config.remote.tiering import is_diskless, is_tiered
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.restoring import RESTORE_MARK
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
@@ -50,7 +51,7 @@ from rafka.core.metadata.features import (
     release_of,
     release_text,
 )
-from rafka.core.metadata.image import TOPIC, Image
+from rafka.core.metadata.image import Image
 from rafka.core.metadata.nodes.releases import previous_release
 from rafka.core.metadata.opaque_records import (
     BACKUP_ID,

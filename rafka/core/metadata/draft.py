@@ -11,11 +11,12 @@ from collections.abc import Iterator
 
 from rafka.core.config.remote.tiering import is_diskless
 from rafka.core.config.resolve import topic_value
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.message import Message
 from rafka.core.metadata.capabilities import compares_logs
 from rafka.core.metadata.configs.racks import in_rack, spans
-from rafka.core.metadata.image import TOPIC, BrokerImage, Image, TopicImage, changed_broker, changed_partition
+from rafka.core.metadata.image import BrokerImage, Image, TopicImage, changed_broker, changed_partition
 from rafka.core.metadata.nodes.directories import directory_for_new, is_online, is_reserved
 from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.shape import field, mutable

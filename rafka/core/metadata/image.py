@@ -22,6 +22,7 @@ from rafka.core.config.cordoned import ALL, CORDONED, is_cordoned, names_of
 from rafka.core.config.inert import STORED_SETTINGS
 from rafka.core.config.log import LogConfig
 from rafka.core.config.resolve import Layers, broker_origins, log_config
+from rafka.core.config.resource_types import BROKER, CLIENT_METRICS, GROUP, MIRROR, TOPIC
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.message import Message
 from rafka.core.metadata import opaque_records
@@ -52,16 +53,6 @@ from rafka.core.stored.unregister_controller_record import UnregisterControllerR
 from rafka.core.tenant.image import TENANT, TenantsImage, parse_tenants
 from rafka.core.types import NodeId, ReplicaIds, Uuid
 
-TOPIC: Final = 2
-BROKER: Final = 4
-BROKER_LOGGER: Final = 8
-CLIENT_METRICS: Final = 16
-GROUP: Final = 32
-"""Resource types of ConfigRecord and of the requests about settings (Kafka's `ConfigResource.Type`)."""
-RECEIPT_FACTS: Final = 121
-"""Rafka's own resource type, for `configs/receipts.py`. Its name is a topic id in hex, or empty for a key."""
-MIRROR: Final = 122
-"""Rafka's own resource type for mirrors, which copy topics from another cluster."""
 CORDON_MARKER: Final = "rafka.cordoned"
 """The broker config that records a reported cordon below metadata.version 30, where registrations cannot.
 

@@ -16,6 +16,7 @@ from enum import IntEnum
 
 from rafka.core.api.update_features_request import FeatureUpdateKey, UpdateFeaturesRequest
 from rafka.core.api.update_features_response import UpdatableFeatureResult, UpdateFeaturesResponse
+from rafka.core.config.resource_types import BROKER
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.bootstrap_records import MIN_ISR, cluster_min_isr_record
@@ -33,7 +34,6 @@ from rafka.core.metadata.features import (
     level_of_quorum,
     unsupported_reason,
 )
-from rafka.core.metadata.image import BROKER
 from rafka.core.metadata.nodes.releases import release_record
 from rafka.core.metadata.nodes.upgrades import finalization_refusal
 from rafka.core.stored.clear_elr_record import ClearElrRecord

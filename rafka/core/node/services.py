@@ -37,6 +37,7 @@ from rafka.core.config.quorum import BROKER, TRANSPORT, UCX
 from rafka.core.config.remote.store import STORE_URL, is_backed_up
 from rafka.core.config.remote.tiering import is_diskless, is_tiered
 from rafka.core.config.resolve import broker_number
+from rafka.core.config.resource_types import BROKER_LOGGER
 from rafka.core.config.security.audit import is_audited
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.security.tenants import TENANT_LISTENERS
@@ -46,7 +47,7 @@ from rafka.core.config.topic import RECEIPTS
 from rafka.core.effects import Close, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
-from rafka.core.metadata.image import BROKER_LOGGER, Image
+from rafka.core.metadata.image import Image
 from rafka.core.metadata.opaque_records import QUOTA
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node.context import NodeContext, PolicyContext

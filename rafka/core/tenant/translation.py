@@ -13,6 +13,7 @@ from functools import cache
 from typing import Any, Final, NamedTuple
 
 from rafka.core.api import APIS
+from rafka.core.config.resource_types import BROKER
 from rafka.core.errors import RafkaError
 from rafka.core.message import Message
 from rafka.core.message.base import replaced
@@ -23,8 +24,6 @@ from rafka.core.tenant.names import owner_of_topic_id, tenant_id, tenant_name
 from rafka.core.tenant.rules import NAME_FIELDS
 from rafka.core.types import ZERO_UUID, Uuid
 
-_BROKER_RESOURCE: Final = 4
-"""The resource type of a broker in the configuration APIs. Its name is a node id, which gets no prefix."""
 _MASK: Final = 0x10
 """The lowest bit of a UUID's version, in byte 6. Setting it masks a topic id."""
 _FOREIGN: Final = object()
@@ -133,7 +132,7 @@ def _translate(
         old = getattr(part, name)
         if old is None or (is_array and not old):
             continue
-        if name == "resource_name" and part.resource_type == _BROKER_RESOURCE:
+        if name == "resource_name" and part.resource_type == BROKER:  # a node id gets no prefix
             continue
         new: Any
         if is_array:

@@ -17,8 +17,8 @@ from rafka.core.api.incremental_alter_configs_request import (
     IncrementalAlterConfigsRequest,
 )
 from rafka.core.api.metadata_request import MetadataRequest
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.security.encryption import ENCRYPTION_KEY, key_lines
-from rafka.core.metadata.image import TOPIC
 from rafka.sim.clients.broker_route import BrokerRoute, RoutedClients
 from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript
 from rafka.sim.clients.shared_state import SharedState

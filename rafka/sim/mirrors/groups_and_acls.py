@@ -22,7 +22,7 @@ from rafka.core.api.consumer_group_heartbeat_response import ConsumerGroupHeartb
 from rafka.core.api.streams_group_heartbeat_request import StreamsGroupHeartbeatRequest, Subtopology
 from rafka.core.api.streams_group_heartbeat_request import Topology as StreamsTopology
 from rafka.core.api.streams_group_heartbeat_response import StreamsGroupHeartbeatResponse
-from rafka.core.metadata.image import GROUP
+from rafka.core.config.resource_types import GROUP
 from rafka.core.security.acl.model import Acl, AclOperation, ResourceType
 from rafka.sim.mirrors.clients import BUSY
 from rafka.sim.mirrors.site import OperatedCluster

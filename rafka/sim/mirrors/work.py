@@ -23,8 +23,8 @@ from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
 from rafka.client.script import Steps
 from rafka.client.share.offsets import alter_start_offsets
+from rafka.core.config.resource_types import GROUP
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.image import GROUP
 from rafka.core.metadata.mirrors.model import MirrorFact
 from rafka.core.metadata.mirrors.points import PointRange
 from rafka.sim.mirrors import workers

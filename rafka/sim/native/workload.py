@@ -9,7 +9,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from rafka.client.admin import GROUP, AdminMachine
+from rafka.client.admin import AdminMachine
+from rafka.core.config.resource_types import GROUP
 from rafka.sim.clients.broker_route import RoutedClients
 from rafka.sim.clients.library import DELIVERY_MS, settings_of
 from rafka.sim.clients.library_driver import LibraryClient, User

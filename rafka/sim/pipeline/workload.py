@@ -10,11 +10,12 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from rafka.client.admin import GROUP, AdminMachine
+from rafka.client.admin import AdminMachine
 from rafka.client.consumer.machine import ConsumerMachine
 from rafka.client.network.offset_lookup import list_offsets
 from rafka.client.offsets import LATEST, TopicPartition
 from rafka.client.settings import ConsumerSettings
+from rafka.core.config.resource_types import GROUP
 from rafka.sim.clients.library import settings_of
 from rafka.sim.clients.library_driver import User
 from rafka.sim.clients.scripted_client import SimClient, Wait

@@ -33,8 +33,8 @@ from rafka.core.api.offset_commit_request import (
 )
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest, OffsetFetchRequestGroup
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.config.resource_types import TOPIC as TOPIC_RESOURCE
 from rafka.core.message import Message
-from rafka.core.metadata.image import TOPIC as TOPIC_RESOURCE
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.types import Uuid
 from rafka.sim.clients.scripted_client import DropConnection, ScriptDisconnected, Wait, WorkloadScript

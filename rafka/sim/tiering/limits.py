@@ -17,7 +17,7 @@ from rafka.core.api.share_group_heartbeat_request import ShareGroupHeartbeatRequ
 from rafka.core.config.free_space import MIN_FREE_BYTES
 from rafka.core.config.remote import tiering
 from rafka.core.config.remote.store import STORE_URL
-from rafka.core.metadata.image import GROUP
+from rafka.core.config.resource_types import GROUP
 from rafka.core.node.free_space import INTERVAL_NS
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.replication.partition import Partition

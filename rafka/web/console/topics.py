@@ -9,13 +9,13 @@ from typing import Any, NamedTuple
 
 from starlette.responses import Response
 
-from rafka.client.admin import TOPIC
 from rafka.client.configs import config_values, skip_refused
 from rafka.client.errors import ClientError
 from rafka.client.reports.pipelines import STATUS_TOPIC
 from rafka.client.reports.usage import TopicUsage, topic_usage
 from rafka.common.formats.units import size_text, time_text
 from rafka.core.api.metadata_response import MetadataResponseTopic
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.web.console.page import INT64_MAX, PageRequest
 

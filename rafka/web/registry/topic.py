@@ -17,7 +17,7 @@ from typing import TypeVar
 
 import attrs
 
-from rafka.client.admin import REQUEST_MS, TOPIC
+from rafka.client.admin import REQUEST_MS
 from rafka.client.admin_requests import TopicToCreate, create_topics_request
 from rafka.client.batches.fetch import FetchPosition, batches_in, fetch_partition
 from rafka.client.batches.writer import BatchWriter
@@ -30,6 +30,7 @@ from rafka.client.offsets import EARLIEST, Position, TopicPartition, ask_leaders
 from rafka.client.script import Steps, call, persist
 from rafka.core.api.create_topics_response import CreateTopicsResponse
 from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.record.builder import Record
 from rafka.core.types import Uuid

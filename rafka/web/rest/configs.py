@@ -3,7 +3,6 @@
 from typing import NamedTuple
 
 from rafka.client import configs
-from rafka.client.admin import BROKER, TOPIC
 from rafka.client.admin_requests import SettingStep
 from rafka.client.configs import DELETE, SET, check_as, describe_configs
 from rafka.client.reports.coverage import copies_left_plain
@@ -11,6 +10,7 @@ from rafka.client.reports.descriptions import DEFAULT_SOURCE
 from rafka.common.formats.http_error import HttpError
 from rafka.common.formats.json_fields import JsonObject, json_object, optional, required
 from rafka.common.formats.strict_json import dump_json
+from rafka.core.config.resource_types import BROKER, TOPIC
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.web.json_api import json_body, short
 from rafka.web.rest.call import RestCall

@@ -18,12 +18,12 @@ from rafka import testing
 from rafka.cli.slo.output import span_text
 from rafka.cli.slo.period import TopicHistory, period_of
 from rafka.client import Admin, TopicPartition
-from rafka.client.admin import BROKER
 from rafka.client.offsets import EARLIEST_LOCAL, LATEST
 from rafka.common.formats.timestamps import iso
 from rafka.common.hosting.ports import steady_ports
 from rafka.common.tls.authority import as_pem, issue, new_authority
 from rafka.core.config.properties import write_properties
+from rafka.core.config.resource_types import BROKER
 from rafka.core.metadata.topics.names import PROBE_TOPIC, USAGE_TOPIC
 from rafka.core.tenant.image import TENANT
 from tests.cli.command import in_process

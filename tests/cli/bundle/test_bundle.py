@@ -11,8 +11,8 @@ import pytest
 from rafka.admin.bundle.masking import SecretMask
 from rafka.cli.bundle.collector import LOG_BYTES_MAX, log_tail
 from rafka.client import Admin, ClientError
-from rafka.client.admin import BROKER
 from rafka.common.hosting.ports import steady_ports
+from rafka.core.config.resource_types import BROKER
 from tests.cli.command import CommandLine
 from tests.cli.process import rafka, running, until
 

@@ -34,8 +34,9 @@ from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicC
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.elect_leaders_request import ElectLeadersRequest
 from rafka.core.api.unregister_broker_request import UnregisterBrokerRequest
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.image import NO_LEADER, TOPIC
+from rafka.core.metadata.image import NO_LEADER
 from rafka.core.metadata.nodes.directories import is_online
 from rafka.core.metadata.partition_image import RECOVERED, RECOVERING
 from rafka.core.stored.broker_registration_change_record import BrokerRegistrationChangeRecord

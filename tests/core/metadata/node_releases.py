@@ -1,8 +1,8 @@
 """The features that nodes of each release advertise, and the requests that register such nodes."""
 
 from rafka.core.api.broker_registration_request import Feature
+from rafka.core.config.resource_types import BROKER, TOPIC
 from rafka.core.metadata.features import RELEASE_FEATURE
-from rafka.core.metadata.image import BROKER, TOPIC
 from rafka.core.stored.register_controller_record import ControllerFeature, RegisterControllerRecord
 from rafka.core.tenant.image import TENANT
 from tests.core.node.topic_steps import alter

@@ -13,6 +13,7 @@ from rafka.core.api.incremental_alter_configs_request import (
 )
 from rafka.core.api.unregister_controller_request import UnregisterControllerRequest
 from rafka.core.api.update_features_request import FeatureUpdateKey, UpdateFeaturesRequest
+from rafka.core.config.resource_types import BROKER, TOPIC
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.features import (
     COORDINATOR_LEVELS,
@@ -21,7 +22,6 @@ from rafka.core.metadata.features import (
     KRAFT_FEATURE,
     METADATA_FEATURE,
 )
-from rafka.core.metadata.image import BROKER, TOPIC
 from rafka.core.metadata.partition_image import RECOVERED
 from rafka.core.stored.config_record import ConfigRecord
 from tests.core.metadata.cluster import CONTROLLER, ControllerWithBrokers

@@ -7,9 +7,10 @@ from random import Random
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from rafka.core.config.resource_types import BROKER
 from rafka.core.machine import Outbox
 from rafka.core.metadata.capabilities import CAPABILITIES
-from rafka.core.metadata.image import BROKER, MANY_BROKERS, Image
+from rafka.core.metadata.image import MANY_BROKERS, Image
 from rafka.core.metadata.packed_partitions import PackedPartitions
 from rafka.core.metadata.records import decode, encode
 from rafka.core.metadata.snapshot import records_of_image, restore

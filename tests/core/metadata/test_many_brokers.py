@@ -17,8 +17,8 @@ from rafka.core.api.incremental_alter_configs_request import (
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.api_rules import RULES
+from rafka.core.config.resource_types import BROKER
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.image import BROKER
 from rafka.sim.clients import requests
 from tests.core.metadata.cluster import CONTROLLER, ControllerWithBrokers
 from tests.core.metadata.partition_requests import alter

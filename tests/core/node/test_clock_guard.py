@@ -5,8 +5,8 @@ import pytest
 from rafka.core.api.describe_transactions_request import DescribeTransactionsRequest
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
+from rafka.core.config.resource_types import BROKER
 from rafka.core.expiry_clock import LEAP_MS, ExpiryClock
-from rafka.core.metadata.image import BROKER
 from rafka.core.node.clock_guard import CAUGHT_UP, CLOCK_FILE, LEAPT
 from rafka.core.record.batch import split
 from rafka.core.record.builder import Record, build_batch, records_of

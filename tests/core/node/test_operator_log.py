@@ -18,11 +18,11 @@ from rafka.core.api.streams_group_heartbeat_request import StreamsGroupHeartbeat
 from rafka.core.api.sync_group_request import SyncGroupRequest
 from rafka.core.client_identity import FORWARDED_CLIENT
 from rafka.core.config.loggers import logger_of
+from rafka.core.config.resource_types import BROKER
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.coordinator.group import history
 from rafka.core.events import Requested
 from rafka.core.machine import Outbox
-from rafka.core.metadata.image import BROKER
 from rafka.core.node.requests.metadata_notes import MetadataNotes
 from rafka.core.stored.config_record import ConfigRecord
 from tests.core.node.fleet import Fleet

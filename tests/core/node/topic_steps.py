@@ -8,7 +8,7 @@ from rafka.core.api.incremental_alter_configs_request import (
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
-from rafka.core.metadata.image import TOPIC
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.record.builder import build_batch
 from rafka.net.compression import Compression
 from tests.core.node.datapath.fetching import rows

@@ -26,6 +26,7 @@ from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopi
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.fetch_response import FetchResponse
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
+from rafka.core.config.resource_types import BROKER
 from rafka.io.observe.alerts import ALERTS
 from rafka.sim.clients import requests
 from tests.cli.command import in_process
@@ -132,7 +133,7 @@ def connect(node):
 
 @contextmanager
 def connection_limit(site):
-    broker = configs.ConfigTarget(configs.BROKER, "1")
+    broker = configs.ConfigTarget(BROKER, "1")
     with BrokerConnection(site.single.bootstrap) as wire:
         configs.alter(wire, broker, {"max.connections": "1"})
         yield lambda: connect(site.single).close()
@@ -144,7 +145,7 @@ def little_disk_space(site, share):
     """Leave producers this share of the volume."""
     usage = shutil.disk_usage(site.single.directory)
     min_free_bytes = max(1, int(usage.free - share * usage.total))
-    broker = configs.ConfigTarget(configs.BROKER, "1")
+    broker = configs.ConfigTarget(BROKER, "1")
     with BrokerConnection(site.single.bootstrap) as wire:
         configs.alter(wire, broker, {"log.min.free.bytes": str(min_free_bytes)})
         yield
@@ -262,7 +263,7 @@ def damaged_only_replica(site):
 @contextmanager
 def backup_to_an_unmounted_store(site):
     with unmounted_store(site), BrokerConnection(site.single.bootstrap) as wire:
-        everyone = configs.ConfigTarget(configs.BROKER, "")
+        everyone = configs.ConfigTarget(BROKER, "")
         configs.alter(wire, everyone, {"backup.enable": "true", "backup.interval.ms": "100"})
         yield
         configs.alter(wire, everyone, {"backup.enable": None})

@@ -7,7 +7,6 @@ import pytest
 from confluent_kafka.admin import NewTopic
 
 from rafka.client import Admin, TopicPartition
-from rafka.client.admin import BROKER
 from rafka.client.offsets import EARLIEST, EARLIEST_LOCAL, LATEST
 from rafka.common.hosting.ports import steady_ports
 from rafka.core.api.alter_partition_reassignments_request import (
@@ -17,6 +16,7 @@ from rafka.core.api.alter_partition_reassignments_request import (
 )
 from rafka.core.api.elect_leaders_request import ElectLeadersRequest
 from rafka.core.api.metadata_request import MetadataRequest
+from rafka.core.config.resource_types import BROKER
 from tests.cli.command import in_process
 from tests.cli.process import ROOT
 from tests.clients.support import PATIENCE, admin_of, consumer_of, dotted, only, until

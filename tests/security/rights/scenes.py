@@ -19,7 +19,6 @@ from rafka.client import (
     ResourceType,
     ShareConsumer,
 )
-from rafka.client.admin import GROUP
 from rafka.client.lineage.divergence import (
     DivergenceKind,
     ProgramDivergence,
@@ -32,6 +31,7 @@ from rafka.connect import ConnectorContext
 from rafka.connect.cluster import ConnectCluster
 from rafka.connect.worker.runner import run_task
 from rafka.connect.worker.task_run import TaskRun
+from rafka.core.config.resource_types import GROUP
 from rafka.sql.views.catalog import ViewCatalog
 from tests.cli.command import in_process
 from tests.cli.process import until

@@ -12,8 +12,8 @@ import pytest
 import rafka.testing
 from rafka.client import BrokerError, Consumer, Producer
 from rafka.client.offsets import EARLIEST, TopicPartition
+from rafka.core.config.resource_types import BROKER
 from rafka.core.errors import ConfigError, RafkaError
-from rafka.core.metadata.image import BROKER
 from rafka.serdes import JSON, RegistryUnavailable, Serde
 from rafka.streams import ProcessingFailed, every, reset, stream, topology, tumbling, upgrade
 from rafka.streams.runtime import maintenance

@@ -8,7 +8,7 @@ from starlette.responses import JSONResponse
 from starlette.routing import Route
 
 from rafka.client import Admin, ShareConsumer
-from rafka.client.admin import GROUP
+from rafka.core.config.resource_types import GROUP
 from rafka.web.clients import ClusterAccess
 from rafka.web.console.app import console_app
 from rafka.web.console.settings import ConsoleSettings

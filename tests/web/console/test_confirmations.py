@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from rafka.client import Admin, Producer, TopicPartition
-from rafka.client.admin import GROUP
+from rafka.core.config.resource_types import GROUP
 from rafka.web.console import pages
 from rafka.web.console.app import CHANGES
 from rafka.web.console.rendering import STATIC

@@ -13,10 +13,10 @@ import rafka.testing
 from rafka.cli.network.coordinator import CoordinatorConnection
 from rafka.cli.network.pool import ConnectionPool
 from rafka.client import Admin, ClientError, Consumer, Producer
-from rafka.client.admin import GROUP
 from rafka.client.reports.pipelines import STATUS_TOPIC, ConnectorStatus
 from rafka.core.api.streams_group_heartbeat_request import StreamsGroupHeartbeatRequest, Subtopology, Topology
 from rafka.core.api.streams_group_heartbeat_response import StreamsGroupHeartbeatResponse
+from rafka.core.config.resource_types import GROUP
 from rafka.serdes.schemas.client import RegistryClient
 from rafka.serdes.schemas.errors import RegistryCode, RegistryError
 from rafka.web.clients import ClusterAccess

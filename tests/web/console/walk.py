@@ -8,8 +8,8 @@ import json
 from itertools import count
 
 from rafka.client import Acl, AclOperation, Admin, Producer, ResourceType, TopicPartition
-from rafka.client.admin import GROUP
 from rafka.client.offsets import EARLIEST, LATEST
+from rafka.core.config.resource_types import GROUP
 from tests.cli.command import in_process
 from tests.cli.process import until
 

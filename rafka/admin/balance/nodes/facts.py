@@ -8,7 +8,6 @@ from collections.abc import Collection, Mapping, Sequence
 
 import attrs
 
-from rafka.client.admin import TOPIC
 from rafka.client.configs import config_values, skip_refused
 from rafka.client.errors import ClientError, is_retriable
 from rafka.client.network.discovery import fetch_metadata
@@ -24,6 +23,7 @@ from rafka.client.script import PROBE_MS, Steps
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.config.remote.tiering import DISKLESS, is_diskless
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.grouping import grouped
 from rafka.core.metadata.features import SUPPORTED, supported_in, versions_request
 

@@ -41,6 +41,7 @@ from rafka.core.config.inert import STORED_SETTINGS
 from rafka.core.config.racks import CLUSTER_WIDE
 from rafka.core.config.remote.store import BACKUP_SETTINGS
 from rafka.core.config.resolve import Layers, effective, topic_value
+from rafka.core.config.resource_types import BROKER, CLIENT_METRICS, GROUP, RECEIPT_FACTS, TOPIC
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.setting import ConfigType, Setting, entries
 from rafka.core.config.settings import check_flush, setting_of
@@ -65,7 +66,7 @@ from rafka.core.metadata.configs.subscription_configs import subscription_checke
 from rafka.core.metadata.configs.topic_bounds import refusal_of_bounds
 from rafka.core.metadata.configs.topic_configs import checked, refused
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
-from rafka.core.metadata.image import BROKER, CLIENT_METRICS, GROUP, RECEIPT_FACTS, TOPIC, Image, TopicImage
+from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.metadata.opaque_records import ERASURE, STORE_FACTS, config_key
 from rafka.core.metadata.tenants.admin import alter_tenant
 from rafka.core.metadata.tenants.limits import reserve_group_settings

@@ -35,6 +35,7 @@ from rafka.core.config.resolve import (
     topic_origins,
     topic_value,
 )
+from rafka.core.config.resource_types import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC
 from rafka.core.config.security.listeners import override_of
 from rafka.core.config.setting import INT32_MAX, Setting
 from rafka.core.config.topic import MIRROR_MARKS, SHOWN_IF_SET, TOPIC_SETTINGS
@@ -44,7 +45,6 @@ from rafka.core.message.base import EncodedArray
 from rafka.core.metadata.configs.group_configs import group_values
 from rafka.core.metadata.configs.subscription_configs import subscription_values
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
-from rafka.core.metadata.image import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC
 from rafka.core.metadata.tenants.admin import tenant_values, unknown_tenant
 from rafka.core.metadata.topics.creation import unset_factor
 from rafka.core.metadata.topics.names import wrong_with

@@ -14,6 +14,7 @@ from typing import Final
 
 from rafka.core.config.combinations import TopicKind, TopicOperation, conflicts_of
 from rafka.core.config.remote.store import STORE_URL
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.security.encryption import (
     ALLOW_MISSING,
     ENCRYPTION_KEY,
@@ -31,7 +32,7 @@ from rafka.core.grouping import grouped
 from rafka.core.message import Message
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.features import ADVERTISED_FEATURES, ENCRYPTION_FEATURE, STORE_FEATURE, Range
-from rafka.core.metadata.image import TOPIC, Image
+from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.names import INTERNAL_TOPICS
 from rafka.core.record.encryption import NO_KEYS, Keyring
 from rafka.core.stored.config_record import ConfigRecord

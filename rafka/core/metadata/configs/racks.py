@@ -11,10 +11,11 @@ The limit is a cluster-wide cap on min.insync.racks, which lets writes continue 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from rafka.core.config.racks import MIN_RACKS, RACK_LIMIT, limited
+from rafka.core.config.resource_types import BROKER, TOPIC
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.decision import Refusal
-from rafka.core.metadata.image import BROKER, NO_LEADER, TOPIC, Image, TopicImage
+from rafka.core.metadata.image import NO_LEADER, Image, TopicImage
 from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.partition_change_record import PartitionChangeRecord

@@ -13,11 +13,12 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from rafka.core.api.incremental_alter_configs_request import AlterableConfig, AlterConfigsResource
+from rafka.core.config.resource_types import BROKER, RECEIPT_FACTS, TOPIC
 from rafka.core.config.topic import RECEIPTS
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.decision import Refusal
-from rafka.core.metadata.image import BROKER, RECEIPT_FACTS, TOPIC, Image, TopicImage
+from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.metadata.opaque_records import config_key
 from rafka.core.metadata.topics.names import INTERNAL_TOPICS
 from rafka.core.stored.config_record import ConfigRecord

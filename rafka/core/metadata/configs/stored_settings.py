@@ -1,6 +1,7 @@
 """Reads all settings that the metadata has for a broker."""
 
-from rafka.core.metadata.image import BROKER, Image
+from rafka.core.config.resource_types import BROKER
+from rafka.core.metadata.image import Image
 from rafka.core.stored.config_record import ConfigRecord
 
 

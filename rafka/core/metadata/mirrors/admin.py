@@ -33,6 +33,7 @@ from rafka.core.config.remote.mirror import (
     wrong_with_source,
 )
 from rafka.core.config.remote.tiering import is_tiered
+from rafka.core.config.resource_types import MIRROR, TOPIC
 from rafka.core.config.setting import entries
 from rafka.core.config.topic import (
     MIRROR_DRILL,
@@ -60,7 +61,7 @@ from rafka.core.metadata.capabilities import (
 from rafka.core.metadata.configs.records import config_changes
 from rafka.core.metadata.configs.topic_configs import parsed
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
-from rafka.core.metadata.image import MIRROR, TOPIC, Image, TopicImage
+from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.metadata.mirrors.acls import acl_changes, adoption_records
 from rafka.core.metadata.mirrors.discards import discard_records
 from rafka.core.metadata.mirrors.entities import mark_records, marked_entities

@@ -7,8 +7,9 @@ metadata keeps it, in one ConfigRecord for each partition that outlives the mirr
 
 from typing import Final, NamedTuple
 
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.metadata.capabilities import UNDONE_FAILOVERS, is_available
-from rafka.core.metadata.image import TOPIC, Image, TopicImage
+from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.metadata.mirrors.model import MirrorFact, fact
 from rafka.core.metadata.opaque_records import DISCARDED_EPOCHS, config_key
 from rafka.core.stored.config_record import ConfigRecord

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from typing import Final
 
+from rafka.core.config.resource_types import GROUP
 from rafka.core.message import Message
 from rafka.core.metadata.capabilities import REVOCATIONS, capability_refusal
 from rafka.core.metadata.configs.group_configs import group_checked
@@ -21,7 +22,7 @@ from rafka.core.metadata.configs.records import config_changes
 from rafka.core.metadata.credentials.lookup import scram_credentials, token_removals
 from rafka.core.metadata.credentials.revocations import revocation_records
 from rafka.core.metadata.decision import ControllerContext, Refusal
-from rafka.core.metadata.image import GROUP, Image
+from rafka.core.metadata.image import Image
 from rafka.core.metadata.mirrors.model import Mirror
 from rafka.core.metadata.opaque_records import CONFIG, MIRRORED_ENTITY, config_key
 from rafka.core.quota.entity import QuotaEntity, entity_of, entity_text, keys_of, wrong_entity, wrong_quota

@@ -31,6 +31,7 @@ from rafka.core.config.remote.mirror import (
     SOURCE_CLUSTER,
     TOPIC_PREFIX,
 )
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.setting import entries
 from rafka.core.config.topic import (
     LEGAL_HOLD,
@@ -42,7 +43,7 @@ from rafka.core.config.topic import (
     STOPPED,
 )
 from rafka.core.config.transfers import TRANSFERS, SettingFate
-from rafka.core.metadata.image import TOPIC, Image, TopicImage
+from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.metadata.opaque_records import config_key
 from rafka.core.metadata.topics.names import BROKERS_TOPICS, LENGTH_MAX
 from rafka.core.regex.pattern import Pattern

@@ -19,11 +19,12 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from rafka.core.api.update_mirror_request import UpdateMirrorRequest
+from rafka.core.config.resource_types import MIRROR, TOPIC
 from rafka.core.config.topic import MIRROR_NAME, MIRRORING
 from rafka.core.message import Message
 from rafka.core.message.wire import STRING_LENGTH_MAX
 from rafka.core.metadata.configs.records import config_changes
-from rafka.core.metadata.image import MIRROR, TOPIC, Image
+from rafka.core.metadata.image import Image
 from rafka.core.metadata.mirrors.model import (
     POINT_SIZE,
     POINT_TIME,

@@ -8,9 +8,10 @@ neither show nor copy it.
 from collections.abc import Mapping
 from typing import Final
 
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.topic import READ_ONLY
 from rafka.core.metadata.capabilities import MIRROR_RECOVERY, RESUMABLE_PROMOTIONS, is_available
-from rafka.core.metadata.image import TOPIC, Image
+from rafka.core.metadata.image import Image
 from rafka.core.metadata.mirrors.model import MirrorFact, fact
 from rafka.core.metadata.opaque_records import FROZEN_FOR, config_key
 from rafka.core.metadata.topics.histories import failover_epoch

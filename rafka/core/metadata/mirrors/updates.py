@@ -25,6 +25,7 @@ from rafka.core.api.update_mirror_request import ReportedMirrorFact, SourceTopic
 from rafka.core.api.update_mirror_response import RefusedSourceTopic, UpdateMirrorResponse
 from rafka.core.config.remote.mirror import SOURCE_CLUSTER
 from rafka.core.config.resolve import topic_defaults
+from rafka.core.config.resource_types import MIRROR, TOPIC
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.topic import (
     LEGAL_HOLD,
@@ -52,7 +53,7 @@ from rafka.core.metadata.configs.racks import refusal_of_racks
 from rafka.core.metadata.configs.records import config_changes
 from rafka.core.metadata.configs.topic_configs import checked
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
-from rafka.core.metadata.image import MIRROR, TOPIC, Image, TopicImage
+from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.metadata.mirrors.acls import acl_changes
 from rafka.core.metadata.mirrors.entities import entity_changes, local_entities
 from rafka.core.metadata.mirrors.model import (

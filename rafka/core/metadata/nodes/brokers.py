@@ -25,6 +25,7 @@ from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
 from rafka.core.api.broker_registration_response import BrokerRegistrationResponse
 from rafka.core.api.unregister_broker_request import UnregisterBrokerRequest
 from rafka.core.api.unregister_broker_response import UnregisterBrokerResponse
+from rafka.core.config.resource_types import BROKER
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.capabilities import lacks_required
@@ -38,7 +39,7 @@ from rafka.core.metadata.features import (
     is_too_old,
     unsupported_reason,
 )
-from rafka.core.metadata.image import BROKER, CORDON_MARKER, BrokerImage, Image
+from rafka.core.metadata.image import CORDON_MARKER, BrokerImage, Image
 from rafka.core.metadata.nodes.broker_transitions import (
     begin_controlled_shutdown,
     cordon_directories,

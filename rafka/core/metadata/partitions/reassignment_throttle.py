@@ -6,10 +6,11 @@ decision that completes or cancels a move therefore removes the partition from b
 partition and stays. Kafka leaves this to `kafka-reassign-partitions --verify`.
 """
 
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.setting import entries
 from rafka.core.config.throttled import ALL, FOLLOWER_REPLICAS, LEADER_REPLICAS
 from rafka.core.metadata.draft import Draft
-from rafka.core.metadata.image import TOPIC, TopicImage
+from rafka.core.metadata.image import TopicImage
 from rafka.core.stored.config_record import ConfigRecord
 
 

@@ -8,9 +8,10 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final
 
+from rafka.core.config.resource_types import GROUP
 from rafka.core.message import Message
 from rafka.core.metadata.decision import Refusal
-from rafka.core.metadata.image import GROUP, Image
+from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.holds import refusal_of_removal
 from rafka.core.stored.access_control_entry_record import AccessControlEntryRecord
 from rafka.core.stored.client_quota_record import ClientQuotaRecord

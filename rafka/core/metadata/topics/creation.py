@@ -15,6 +15,7 @@ from rafka.core.config.quorum import BROKER, DEFAULT_REPLICAS
 from rafka.core.config.racks import LEADER_RACK
 from rafka.core.config.remote.tiering import is_diskless
 from rafka.core.config.resolve import topic_value
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.restoring import RESTORE_MARK, restore_mark_in
 from rafka.core.config.security.topic_bounds import PARTITIONS, REPLICAS
 from rafka.core.config.topic import TOPIC_SETTINGS, kinds_in
@@ -26,7 +27,7 @@ from rafka.core.metadata.configs.racks import in_rack, refusal_of_racks
 from rafka.core.metadata.configs.topic_bounds import bounded_default, refusal_of_count
 from rafka.core.metadata.configs.topic_configs import checked
 from rafka.core.metadata.decision import ControllerContext, Refusal
-from rafka.core.metadata.image import TOPIC, Image, TopicImage
+from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.metadata.nodes.directories import directory_for_new
 from rafka.core.metadata.partition_image import PartitionImage
 from rafka.core.metadata.tenants.limits import reserve_partitions

@@ -15,13 +15,14 @@ from typing import Final
 from rafka.core.api.erase_records_request import EraseRecordsRequest
 from rafka.core.api.erase_records_response import EraseRecordsResponse
 from rafka.core.config.combinations import TopicKind, TopicOperation
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.security.erasures import STORED, Erasure, Erasures, erasure_in
 from rafka.core.config.topic import LEGAL_HOLD, MIRROR_NAME, is_held, kinds_in
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.capabilities import ERASURES, capability_refusal
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
-from rafka.core.metadata.image import TOPIC, Image, TopicImage
+from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.metadata.mirrors.model import has_copied_hold, saved_name
 from rafka.core.metadata.mirrors.records import with_epoch
 from rafka.core.metadata.opaque_records import ERASURE

@@ -12,8 +12,9 @@ objects the restored extent lists refer to.
 from hashlib import blake2b
 from typing import Final
 
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.message import Message
-from rafka.core.metadata.image import TOPIC, Image
+from rafka.core.metadata.image import Image
 from rafka.core.metadata.opaque_records import config_key
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.stored.config_record import ConfigRecord

@@ -7,7 +7,8 @@ client can see it among the settings, change it, or copy it to another topic.
 import re
 from typing import Final, NamedTuple
 
-from rafka.core.metadata.image import TOPIC, Image, TopicImage
+from rafka.core.config.resource_types import TOPIC
+from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.metadata.opaque_records import CONFIG, config_key
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.types import Uuid

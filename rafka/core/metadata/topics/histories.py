@@ -15,8 +15,9 @@ its direct source, which is among the mirror's settings on the topic.
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.topic import MIRROR_SOURCE
-from rafka.core.metadata.image import TOPIC, Image
+from rafka.core.metadata.image import Image
 from rafka.core.metadata.opaque_records import EARLIER_IDS, LAST_FAILOVER, config_key
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.types import Uuid

@@ -13,12 +13,13 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from rafka.core.api.create_topics_request import CreatableTopic
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.security.encryption import ENCRYPTION_KEY, KEY_IDS, key_name
 from rafka.core.config.setting import entries
 from rafka.core.message import Message
 from rafka.core.metadata.capabilities import TOPIC_ORIGINS, is_available
 from rafka.core.metadata.configs.records import config_changes
-from rafka.core.metadata.image import TOPIC, Image
+from rafka.core.metadata.image import Image
 from rafka.core.metadata.opaque_records import ORIGINS, config_key
 from rafka.core.metadata.topics.fork_origins import fork_origin
 from rafka.core.metadata.topics.histories import earlier_ids

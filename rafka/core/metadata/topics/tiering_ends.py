@@ -17,9 +17,10 @@ from collections.abc import Mapping
 from typing import Final
 
 from rafka.core.config.remote.tiering import DELETE_ON_DISABLE, is_tiered
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.message import Message
 from rafka.core.metadata.capabilities import TIERING_ENDS, is_available
-from rafka.core.metadata.image import TOPIC, Image
+from rafka.core.metadata.image import Image
 from rafka.core.metadata.mirrors.records import with_epoch
 from rafka.core.metadata.nodes.releases import previous_release, release_level
 from rafka.core.metadata.opaque_records import TIERING_END, config_key

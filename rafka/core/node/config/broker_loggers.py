@@ -29,13 +29,13 @@ from rafka.core.config.loggers import (
     wrong_with_level,
 )
 from rafka.core.config.observability import LOGGER_LEVELS
+from rafka.core.config.resource_types import BROKER_LOGGER
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.message.base import replaced
 from rafka.core.metadata.configs.describe_configs import node_id_in
 from rafka.core.metadata.decision import Refusal
-from rafka.core.metadata.image import BROKER_LOGGER
 from rafka.core.node.context import NodeContext
 from rafka.core.node.requests.request_log import RequestLog
 from rafka.core.node.routing.stages import StageOrder

@@ -10,6 +10,7 @@ from rafka.core.api.describe_storage_request import DescribeStorageRequest
 from rafka.core.api.describe_storage_response import DescribeStorageResponse
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.quorum import BROKER
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.setting import entries
 from rafka.core.effects import Reply
@@ -17,7 +18,6 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Answered, PeerEvent, Requested
 from rafka.core.metadata.capabilities import kafka_node
 from rafka.core.metadata.configs.alter_configs import ConfigOperation
-from rafka.core.metadata.image import TOPIC
 from rafka.core.node import channels
 from rafka.core.node.context import NodeContext
 from rafka.core.node.request_group import RequestGroup

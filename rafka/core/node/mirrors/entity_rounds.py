@@ -24,6 +24,7 @@ from rafka.core.api.update_mirror_response import UpdateMirrorResponse
 from rafka.core.config.group import GROUP_SETTINGS
 from rafka.core.config.remote.mirror import COPIES_GROUP_SETTINGS
 from rafka.core.config.resolve import DYNAMIC_GROUP
+from rafka.core.config.resource_types import GROUP
 from rafka.core.errors import ErrorCode, code_of
 from rafka.core.message import Message
 from rafka.core.metadata.capabilities import MIRRORED_ENTITIES, is_available
@@ -34,7 +35,6 @@ from rafka.core.metadata.features import (
     supported_in,
     versions_request,
 )
-from rafka.core.metadata.image import GROUP
 from rafka.core.metadata.mirrors.entities import (
     EntityContents,
     EntityKind,

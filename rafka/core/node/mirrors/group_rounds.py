@@ -52,11 +52,12 @@ from rafka.core.api.offset_fetch_response import (
     OffsetFetchResponsePartitions,
     OffsetFetchResponseTopics,
 )
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.topic import MIRROR_SOURCE, MIRROR_STATE, MIRRORING
 from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
 from rafka.core.message import Message
-from rafka.core.metadata.image import TOPIC, Image, TopicImage
+from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.metadata.mirrors.model import GROUPS_UNSURE, is_halted, source_id, topics_of
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
 from rafka.core.node.context import NodeContext

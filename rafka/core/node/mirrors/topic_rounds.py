@@ -29,6 +29,7 @@ from rafka.core.api.update_mirror_request import (
 from rafka.core.api.update_mirror_response import UpdateMirrorResponse
 from rafka.core.config import resolve
 from rafka.core.config.log import SEGMENT_BYTES_MIN
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.setting import entries
 from rafka.core.config.topic import (
     MIRROR_NAME,
@@ -42,7 +43,6 @@ from rafka.core.config.topic import (
 )
 from rafka.core.errors import ConfigError, ErrorCode, code_of
 from rafka.core.message import Message
-from rafka.core.metadata.image import TOPIC
 from rafka.core.metadata.mirrors.acls import followed_acls, is_echoed
 from rafka.core.metadata.mirrors.model import (
     SCHEMAS_LEFT_OUT,

@@ -9,20 +9,12 @@ from typing import Any, Final
 
 from rafka.core.api import APIS
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.resource_types import BROKER, CLIENT_METRICS, GROUP, TOPIC
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.events import Requested
 from rafka.core.grouping import grouped
 from rafka.core.message import Message
-from rafka.core.metadata.image import (
-    BROKER,
-    CLIENT_METRICS,
-    FENCE,
-    GROUP,
-    TOPIC,
-    UNCHANGED_LEADER,
-    UNFENCE,
-    Image,
-)
+from rafka.core.metadata.image import FENCE, UNCHANGED_LEADER, UNFENCE, Image
 from rafka.core.note_limit import LimitedNote
 from rafka.core.stored.broker_registration_change_record import BrokerRegistrationChangeRecord
 from rafka.core.stored.config_record import ConfigRecord

@@ -21,13 +21,13 @@ from typing import Any, Final
 
 from rafka.core.api_rules import API_KEYS, EXCLUSIVE, RULES
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode, LocalProtocolError
 from rafka.core.events import Requested
 from rafka.core.message import encode
 from rafka.core.message.base import EncodedArray, replaced
-from rafka.core.metadata.image import TOPIC
 from rafka.core.metadata.topics.creation import PARTITIONS_MAX, USE_DEFAULT
 from rafka.core.node.routing.stages import TAKEN, RequestStages, StageOrder
 from rafka.core.scheduler import Account

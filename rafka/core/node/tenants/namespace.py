@@ -14,6 +14,7 @@ from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResponse
 from rafka.core.api.describe_topic_partitions_request import Cursor, DescribeTopicPartitionsRequest
 from rafka.core.api.list_transactions_request import ListTransactionsRequest
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.resource_types import BROKER, GROUP, TOPIC
 from rafka.core.config.security.authorization import ALLOW_EVERYONE, AUTHORIZER, SUPER_USERS
 from rafka.core.config.security.tenants import BY_SERVER_NAME
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS, bounds_text
@@ -24,7 +25,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.message.base import replaced
 from rafka.core.metadata.configs.topic_bounds import topic_bounds
-from rafka.core.metadata.image import BROKER, GROUP, TOPIC, Image
+from rafka.core.metadata.image import Image
 from rafka.core.node.routing.stages import RequestStages
 from rafka.core.node.tenants.refusals import TenantRefusals
 from rafka.core.plain_produce import PlainProduce

@@ -33,8 +33,8 @@ from rafka.client.offsets import ConsumedOffsets, TopicPartition
 from rafka.client.producer.transaction_requests import TransactionRequests
 from rafka.client.script import Steps, persist
 from rafka.client.settings import CODECS
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.image import TOPIC
 from rafka.core.record.builder import build_batch
 from rafka.core.record.columns import BatchEncoder
 from rafka.core.record.compression import Codecs

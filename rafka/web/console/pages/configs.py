@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 from starlette.responses import Response
 
-from rafka.client.admin import BROKER, GROUP, TOPIC
 from rafka.client.configs import alter_configs, describe_configs, setting_steps
 from rafka.client.errors import NotAuthorized, check_exists
 from rafka.client.offsets import EARLIEST, TopicPartition
@@ -19,6 +18,7 @@ from rafka.client.reports.offset_reset import ResetGoal, reset_targets
 from rafka.client.reports.records import offsets_at
 from rafka.common.formats.units import counted, setting_in_base_unit, size_text
 from rafka.core.api.describe_configs_response import DescribeConfigsResourceResult
+from rafka.core.config.resource_types import BROKER, GROUP, TOPIC
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.web.console.page import PageError, PageRequest, SortKeys

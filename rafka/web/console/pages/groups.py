@@ -9,7 +9,6 @@ from math import inf
 
 from starlette.responses import Response
 
-from rafka.client.admin import GROUP
 from rafka.client.dead_letters.letters import QUEUE_SETTING
 from rafka.client.dead_letters.progress import check_deletable
 from rafka.client.errors import ClientError, NotAuthorized, check
@@ -27,6 +26,7 @@ from rafka.common.formats.timestamps import iso
 from rafka.common.formats.units import counted
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.config.resource_types import GROUP
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.features import versions_request
 from rafka.core.security.acl.model import AclOperation

@@ -4,9 +4,10 @@ from collections import Counter
 
 import pytest
 
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.decision import ControllerResult
-from rafka.core.metadata.image import NO_LEADER, TOPIC
+from rafka.core.metadata.image import NO_LEADER
 from rafka.core.stored.config_record import ConfigRecord
 from tests.core.metadata.cluster import ControllerWithBrokers
 from tests.core.metadata.partition_requests import move

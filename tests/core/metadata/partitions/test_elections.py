@@ -4,8 +4,8 @@ import pytest
 
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.api.unregister_broker_request import UnregisterBrokerRequest
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.image import TOPIC
 from rafka.core.metadata.partition_image import RECOVERED, RECOVERING
 from rafka.core.metadata.partitions import elections
 from rafka.core.stored.broker_registration_change_record import BrokerRegistrationChangeRecord

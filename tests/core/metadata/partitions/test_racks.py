@@ -24,10 +24,10 @@ from rafka.core.api.incremental_alter_configs_request import (
     IncrementalAlterConfigsRequest,
 )
 from rafka.core.config.racks import AUTO_LIMIT, CLUSTER_WIDE, LEADER_RACK, MIN_RACKS, RACK_LIMIT
+from rafka.core.config.resource_types import BROKER, TOPIC
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.metadata.draft import Draft
-from rafka.core.metadata.image import BROKER, TOPIC
 from rafka.core.metadata.partitions.broker_replacement import heal
 from tests.core.metadata.cluster import ControllerWithBrokers
 from tests.core.metadata.partition_requests import alter

@@ -12,10 +12,10 @@ from rafka.core.api.create_topics_request import (
 )
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
+from rafka.core.config.resource_types import BROKER, TOPIC
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.metadata.capabilities import TOPIC_BOUNDS, lacks_required
-from rafka.core.metadata.image import BROKER, TOPIC
 from rafka.core.stored.register_controller_record import RegisterControllerRecord
 from tests.core.metadata.node_releases import KAFKA
 from tests.core.node.topic_steps import alter

@@ -5,7 +5,7 @@ import pytest
 from rafka.core.api.create_topics_request import CreateTopicsRequest
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
-from rafka.core.metadata.image import BROKER
+from rafka.core.config.resource_types import BROKER
 from rafka.sim.clients import requests
 from rafka.sim.world.cluster import cluster
 from tests.core.metadata.cluster import ControllerWithBrokers

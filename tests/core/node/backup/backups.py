@@ -2,8 +2,8 @@
 
 from rafka.core.api.describe_backup_request import DescribeBackupRequest
 from rafka.core.backup.catalogue import read_catalogue, read_sources
+from rafka.core.config.resource_types import BROKER
 from rafka.core.effects import PutObject, StoreEffect
-from rafka.core.metadata.image import BROKER
 from rafka.core.node.backup.restore import plan_restoration
 from rafka.core.node.quorum.config import DIRECTORY
 from rafka.core.raft.voters import NO_VOTERS

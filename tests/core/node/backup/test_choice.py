@@ -4,7 +4,7 @@ import pytest
 
 from rafka.core.backup.choice import topics_left_out
 from rafka.core.backup.metadata import switched_off
-from rafka.core.metadata.image import BROKER
+from rafka.core.config.resource_types import BROKER
 from tests.core.node.backup.backups import Restored, backed_up, in_folder, live
 from tests.core.node.tiering.tiered import VALUES, Tiered
 from tests.core.node.topic_steps import alter

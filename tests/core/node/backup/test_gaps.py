@@ -4,7 +4,7 @@ import pytest
 
 from rafka.core.backup.gaps import read_gaps
 from rafka.core.backup.points import read_state
-from rafka.core.metadata.image import BROKER
+from rafka.core.config.resource_types import BROKER
 from rafka.core.record.batch import split
 from rafka.core.record.builder import records_of
 from tests.core.node.backup.backups import Restored, catalogue_of, enable, live, perform, status

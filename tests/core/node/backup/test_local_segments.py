@@ -2,8 +2,8 @@
 
 import pytest
 
+from rafka.core.config.resource_types import BROKER
 from rafka.core.effects import PutObject
-from rafka.core.metadata.image import BROKER
 from rafka.core.record.builder import Record, build_batch
 from tests.core.node.backup.backups import Restored, catalogue_of, enable, in_folder, live
 from tests.core.node.datapath.fetching import values

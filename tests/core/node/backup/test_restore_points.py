@@ -9,10 +9,10 @@ from rafka.core.backup.erasures import SavedErasures, newest_erasures
 from rafka.core.backup.log_files import LogFiles
 from rafka.core.backup.reads import BackupError
 from rafka.core.backup.rows import Cut
+from rafka.core.config.resource_types import BROKER
 from rafka.core.config.security.erasures import Erasure, key_hash
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError
-from rafka.core.metadata.image import BROKER
 from rafka.core.record.batch import patch, split
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, build_marker

@@ -8,9 +8,9 @@ from rafka.core.backup.metadata import RETENTION, suspend_retention
 from rafka.core.backup.names import CHAINS, new_chain
 from rafka.core.backup.points import read_state
 from rafka.core.backup.segments import begin_chain, read_extents
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.effects import PutObject
 from rafka.core.events import Done, Failed
-from rafka.core.metadata.image import TOPIC
 from rafka.core.node.backup.restore import plan_restoration
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.store.failures import StoreFailure

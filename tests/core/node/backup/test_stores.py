@@ -4,9 +4,9 @@ import pytest
 
 from rafka.core.backup.catalogue import read_catalogue, read_sources
 from rafka.core.backup.names import CHAINS, source_of
+from rafka.core.config.resource_types import BROKER
 from rafka.core.effects import DeleteObjects, GetObject, PutObject
 from rafka.core.events import Failed
-from rafka.core.metadata.image import BROKER
 from rafka.core.store.failures import StoreFailure
 from tests.core.node.backup.backups import (
     Restored,

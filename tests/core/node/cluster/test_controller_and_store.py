@@ -3,8 +3,8 @@
 import pytest
 
 from rafka.core.api.create_topics_request import CreatableTopicConfig
+from rafka.core.config.resource_types import BROKER
 from rafka.core.effects import StoreEffect
-from rafka.core.metadata.image import BROKER
 from rafka.sim.clients import requests
 from tests.core.node.fleet import Fleet, Machine
 from tests.core.node.requests.topics import creating

@@ -9,8 +9,8 @@ from rafka.core.api.incremental_alter_configs_request import (
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.security.encryption import KEY_IDS
-from rafka.core.metadata.image import TOPIC
 from rafka.core.record.builder import Record
 from rafka.core.security.acl.model import ResourceType
 from rafka.core.shape import evolve

@@ -6,8 +6,8 @@ from rafka.core.api.incremental_alter_configs_request import (
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.image import TOPIC
 from rafka.core.record.builder import Record, build_batch
 from rafka.sim.clients import requests
 from tests.core.node.brokers import WiredBrokers

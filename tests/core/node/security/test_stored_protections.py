@@ -2,7 +2,7 @@
 
 import pytest
 
-from rafka.core.metadata.image import BROKER
+from rafka.core.config.resource_types import BROKER
 from rafka.core.stored.config_record import ConfigRecord
 from tests.core.node.world import World
 

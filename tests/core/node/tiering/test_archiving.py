@@ -3,13 +3,13 @@
 import pytest
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.extents import shard
 from rafka.core.coordinator.extents.shard import ExtentShard
 from rafka.core.effects import PutObject
 from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.metadata.features import PREVIOUS_RELEASE
-from rafka.core.metadata.image import TOPIC
 from rafka.core.metadata.nodes.releases import release_record
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node.requests.list_offsets import EARLIEST, EARLIEST_LOCAL, LATEST

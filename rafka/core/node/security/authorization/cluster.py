@@ -7,9 +7,9 @@ response. `access.may` checks a right and reports the decision, while `access.ho
 
 from typing import Any, Final
 
+from rafka.core.config.resource_types import GROUP, RECEIPT_FACTS, TOPIC
 from rafka.core.message.base import replaced
 from rafka.core.metadata.decision import INT32_MIN, Refusal
-from rafka.core.metadata.image import GROUP, RECEIPT_FACTS, TOPIC
 from rafka.core.metadata.opaque_records import STORE_FACTS
 from rafka.core.node.quorum.config import is_replica_fetch
 from rafka.core.node.security.authorization import rights

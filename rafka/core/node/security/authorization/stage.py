@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from rafka.core.api_rules import API_KEYS, CONCURRENT, FORWARDED, RULES, Family
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.resource_types import BROKER_LOGGER
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Close, Reply
 from rafka.core.errors import ErrorCode
@@ -26,7 +27,6 @@ from rafka.core.message.base import replaced
 from rafka.core.metadata.capabilities import GROUP_ACLS, denies_groups, node_without
 from rafka.core.metadata.configs.protections import has_unguarded_controller
 from rafka.core.metadata.decision import Refusal
-from rafka.core.metadata.image import BROKER_LOGGER
 from rafka.core.node.broker_client import LOCAL_CONN
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.routing.refusals import array_of

@@ -14,13 +14,13 @@ from rafka.core.api.incremental_alter_configs_request import (
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
+from rafka.core.config.resource_types import BROKER, GROUP, TOPIC
 from rafka.core.config.restoring import RESTORE_MARK, RestoreMark
 from rafka.core.config.topic import MIRROR_STATE, MIRRORING
 from rafka.core.effects import StoreEffect, Write
 from rafka.core.events import Failed
 from rafka.core.machine import Decision
 from rafka.core.metadata.configs.encryption import registered_features
-from rafka.core.metadata.image import BROKER, GROUP, TOPIC
 from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, build_marker
