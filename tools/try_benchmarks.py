@@ -23,6 +23,7 @@ TINY_LOADS = {
     "comparison.py": "20000",
     "driver.py": "--connections 2 --seconds 0.2",
     "hot_path.py": "--connections 2 --rounds 10",
+    "jobs": "--only rafka,rafka-threads --runs 1 --jobs 100 --seconds 1 --waiting 1000",
     "log.py": "--batches 1000 --runs 1",
     "native": "--rounds 1 --only latency",
     "partitions.py": "--partitions 20",

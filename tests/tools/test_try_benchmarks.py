@@ -11,6 +11,10 @@ def test_every_listed_program_exists():
     assert [name for name in TINY_LOADS | LEFT_OUT if not (ROOT / "bench" / name).exists()] == []
 
 
+def test_every_program_is_listed():
+    assert try_benchmarks.unlisted_programs() == []
+
+
 def test_a_program_without_a_load_or_a_reason_fails_the_check(monkeypatch):
     monkeypatch.delitem(TINY_LOADS, "log.py")
     with pytest.raises(SystemExit, match=r"Add these programs .* log\.py"):
