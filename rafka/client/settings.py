@@ -5,7 +5,8 @@ The fields' docstrings become docs/reference/client-settings.md, which also name
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from math import ceil
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypedDict, TypeVar
+from operator import index
+from typing import TYPE_CHECKING, Any, Final, Protocol, SupportsIndex, TypedDict, TypeVar
 
 from rafka.client import offsets
 from rafka.core.config.security.secret import HIDDEN
@@ -454,10 +455,12 @@ def settings_from(
         if name not in general and name not in names:
             shown = str(setting) if isinstance(setting, int) else HIDDEN  # a text may be a password
             raise ConfigError(name, shown, "no such setting", _suggestion(name, sorted({*general, *names})))
-        if name in NUMBERS and (type(setting) is not int or setting < 0):
-            raise ConfigError(name, str(setting), "invalid value", "a whole number, 0 or more")
-        if name in INT32_SETTINGS and isinstance(setting, int):
-            options[name] = min(setting, INT32_MAX)
+        if name in NUMBERS:
+            if isinstance(setting, bool) or not isinstance(setting, SupportsIndex) or index(setting) < 0:
+                raise ConfigError(name, repr(setting), "invalid value", "a whole number, 0 or more")
+            options[name] = index(setting)
+        if name in INT32_SETTINGS and isinstance(number := options[name], int):
+            options[name] = min(number, INT32_MAX)
     common = {name: setting for name, setting in options.items() if name in general}
     specific = {name: setting for name, setting in options.items() if name not in general}
     return ClientSettings(bootstrap, **common), kind(**specific)  # type: ignore[arg-type]  # as the TypedDicts say

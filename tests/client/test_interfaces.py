@@ -473,6 +473,18 @@ def test_operations_time_out_without_a_broker(interface):
     interface.run(steps)
 
 
+def test_a_number_may_be_of_another_integer_type_but_no_text_or_truth_value():
+    class LikeNumpy:
+        def __index__(self):
+            return 7
+
+    with blocking.Admin("localhost:1", request_timeout_ms=LikeNumpy()) as admin:
+        assert admin.machine.settings.request_timeout_ms == 7
+    for wrong, shown in [("7", "'7'"), (7.0, "7.0"), (True, "True")]:
+        with pytest.raises(ConfigError, match=f"request_timeout_ms={shown}: invalid value"):
+            blocking.Admin("localhost:1", request_timeout_ms=wrong)
+
+
 def test_what_cannot_be_is_refused_at_once(interface, b):
     with pytest.raises(ConfigError, match="linger"):
         interface.Producer(b.bootstrap, linger=5)

@@ -12,6 +12,7 @@ import trio.testing
 
 from rafka.client import aio
 from rafka.client.aio import AsyncioDriver
+from rafka.client.drivers.base import ClientDriver
 from rafka.client.drivers.system import ClientEntropy
 from rafka.client.drivers.thread import ThreadDriver
 from rafka.client.machine import ClientMachine
@@ -271,3 +272,18 @@ def test_a_task_that_is_cancelled_just_when_its_result_is_there_is_cancelled(bre
         await asyncio.sleep(60)
 
     asyncio.run(steps())
+
+
+def test_a_caller_is_woken_though_a_later_output_of_the_turn_fails():
+    machine, pending, woken = ByHand(), Pending(), []
+
+    class CannotHangUp(ClientDriver):
+        def _wake(self, waiter):
+            woken.append(waiter)
+
+    pending.waiter = "the caller"
+    machine.out.settle(pending, None)
+    machine.out.outputs.append(HangUp(1))
+    with pytest.raises(NotImplementedError):
+        CannotHangUp(machine).turn()
+    assert woken == ["the caller"]
