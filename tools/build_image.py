@@ -64,6 +64,8 @@ LEFT_OUT = (
     *("bin/*", "trio/**/_tests/**/*.py"),
     "zstandard/_cffi.*",  # for PyPy
 )
+UNUSED_PACKAGES = ("pygments", "markdown_it", "mdurl")
+"""rich depends on these, but not for measuring text, which is all that Rafka without extras asks of it."""
 STRIPPED_PACKAGES = ("rafka", "cramjam", "cryptography", "fastcrc", "zstandard")
 SELDOM_IMPORTED = (
     r"rafka/(sim|testing|cli/(sim|init|up))/|/packages/(cffi|pycparser|trio/testing)/|"
@@ -73,7 +75,7 @@ SELDOM_IMPORTED = (
     "imaplib|smtp|nntplib|ftplib|telnetlib|poplib|cgi|aifc|wave|sunau|asyncore|asynchat)"
 )
 """The modules that get no bytecode. They still work, but are compiled at each import."""
-OF_EXTRAS = "rafka/(streams|sql|connect|web|serdes|schemas|cli/(streams|sql|connect))/"
+OF_EXTRAS = "rafka/(streams|sql|connect|web|serdes|jobs|cli/(streams|sql|connect|web|worker))/"
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 MEDIA = "application/vnd.oci.image"
 TEXTS = {
@@ -140,6 +142,9 @@ def add_packages(tree: Path, extras: list[str]) -> None:
     for pattern in LEFT_OUT:
         for path in list((tree / PACKAGES).glob(pattern)):
             path.unlink()
+    for name in () if extras else UNUSED_PACKAGES:
+        for folder in list((tree / PACKAGES).glob(f"{name}*")):
+            shutil.rmtree(folder)
 
 
 def add_system(tree: Path) -> None:
@@ -172,9 +177,12 @@ def strip_symbols(tree: Path) -> None:
 
 
 def add_bytecode(tree: Path, left_out: str) -> None:
-    """The image's user cannot write any. A hash stands in for the time of each source."""
+    """The image's user cannot write any. A hash stands in for the time of each source.
+
+    The columns that tracebacks underline are left out, because they take a megabyte.
+    """
     options = ["-q", "-x", left_out, "--invalidation-mode", "unchecked-hash", "-s", tree, "-p", "/"]
-    command = [sys.executable, "-B", "-m", "compileall", *options, tree / HOME]
+    command = [sys.executable, "-B", "-X", "no_debug_ranges", "-m", "compileall", *options, tree / HOME]
     subprocess.run(command, env={"PYTHONHASHSEED": "0"}, check=True)
 
 
