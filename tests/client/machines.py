@@ -68,11 +68,13 @@ def is_interrupted(action, at):
     """Raise KeyboardInterrupt at an action's n-th call or return from C, which is where Python handles signals."""
     points = count()
 
-    def interrupt(frame, event, _arg):
+    def interrupt(frame, event, function):
         is_ours = frame.f_globals.get("__name__", "").startswith("rafka.")
         # Discarding an unfinished generator expression looks like a call, but Python handles no signal there.
         is_call = event == "call" and frame.f_code.co_name != "<genexpr>"
-        if is_ours and (is_call or event == "c_return") and next(points) == at:
+        # Only Python 3.14 handles one between `__enter__` and its block.
+        is_return = event == "c_return" and (function.__name__ != "__enter__" or sys.version_info < (3, 15))
+        if is_ours and (is_call or is_return) and next(points) == at:
             raise KeyboardInterrupt
 
     try:
