@@ -1,10 +1,23 @@
 """Compares the public Python API of two source trees, without importing them."""
 
+from contextlib import suppress
+
 import griffe
 
 
 def package_in(place, name="rafka"):
     return griffe.load(name, search_paths=[place], try_relative_path=False, allow_inspection=False)
+
+
+def _with_constant_resolved(parameter, package):
+    """Return a parameter whose default is the value of the constant that it names. griffe compares the spellings."""
+    default = parameter.default
+    if isinstance(default, griffe.ExprName | griffe.ExprAttribute):
+        with suppress(KeyError):  # it is not of this package
+            constant = package[default.canonical_path.removeprefix(f"{package.name}.")]
+            if constant.is_attribute and isinstance(constant.value, str):  # a literal
+                default = constant.value
+    return griffe.Parameter(parameter.name, kind=parameter.kind, default=default)
 
 
 def _flattened(module, names):
@@ -22,7 +35,8 @@ def _flattened(module, names):
                 if not inner_name.startswith("_") or inner_name == "__init__":
                     add(f"{name}:{inner_name}", inner)
         elif definition.is_function:
-            flat.members[name] = griffe.Function(name, parameters=definition.parameters, parent=flat)
+            parameters = (_with_constant_resolved(one, module.package) for one in definition.parameters)
+            flat.members[name] = griffe.Function(name, parameters=griffe.Parameters(*parameters), parent=flat)
         else:
             flat.members[name] = griffe.Attribute(name, parent=flat)
         flat.members[name].public = True

@@ -128,6 +128,17 @@ def test_a_changed_api_is_found_in_a_class_that_has_moved(tmp_path):
     }
 
 
+def test_a_default_that_names_a_constant_is_compared_by_its_value(tmp_path):
+    files = {
+        "old/kit/api.py": "__all__ = ['f']\nA = 1\nB = 2\ndef f(renamed=A, changed=B): ...",
+        "new/kit/api.py": "from kit import a\nB = 3\ndef f(renamed=a.C, changed=B): ...",
+        "new/kit/a.py": "C = 1",
+    }
+    write_files(tmp_path, files | {"old/kit/__init__.py": "", "new/kit/__init__.py": ""})
+    old, new = (package_in(tmp_path / side, "kit") for side in ("old", "new"))
+    assert list(dict(api_differences(old, new, "kit.api"))) == ["kit.api.f(changed)"]
+
+
 def test_a_failing_import_is_found():
     page = "from rafka.client import Producer, Reader\nfrom rafka.gone import Thing"
     assert list(dict(names.failing_imports({"page": page}))) == ["rafka.client.Reader", "rafka.gone.Thing"]
