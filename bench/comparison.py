@@ -43,7 +43,8 @@ def fill_topics(bootstrap: str, topics: list[str], rows: int) -> None:
                 for row_id in ids
             ]
             for topic in topics:
-                partition = number % PARTITIONS if topic == "orders" else 0  # a view with state has one
+                # A view with state has only one partition.
+                partition = number % PARTITIONS if topic == "orders" else 0
                 producer.enqueue_batch(topic, values, keys=keys, partition=partition)
         producer.send("orders", b'{"id":0,"customer":"other","total":0}', key=b'{"id":0}', partition=0)
 

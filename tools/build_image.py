@@ -65,7 +65,7 @@ LEFT_OUT = (
     "zstandard/_cffi.*",  # for PyPy
 )
 UNUSED_PACKAGES = ("pygments", "markdown_it", "mdurl")
-"""rich depends on these, but not for measuring text, which is all that Rafka without extras asks of it."""
+"""Dependencies of rich. Without extras, Rafka uses rich only to measure text, which needs none of them."""
 STRIPPED_PACKAGES = ("rafka", "cramjam", "cryptography", "fastcrc", "zstandard")
 SELDOM_IMPORTED = (
     r"rafka/(sim|testing|cli/(sim|init|up))/|/packages/(cffi|pycparser|trio/testing)/|"

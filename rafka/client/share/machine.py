@@ -61,6 +61,7 @@ class ShareConsumerMachine(ClientMachine):
         self.deliveries = 0
         """The number of polls that have found records. It tells an interrupted caller whether to `put_back`."""
         self._last_taken: list[LockedRecord] = []
+        """The records of the last such poll. Each is added before it leaves the buffer, so an interrupt loses none."""
         self._readers: list[Pending[None]] = []
         """The results of `readable` on which callers wait for records."""
         self._demand = sharing.max_poll_records
