@@ -40,6 +40,14 @@ def add_marks(items: Iterable[pytest.Item]) -> None:
             item.add_marker("long")
 
 
+def raise_timeouts(items: Iterable[pytest.Item], suite_limit_s: float) -> None:
+    """A mark is meant to allow more time than the default, but would also override a suite that allows still more."""
+    for item in items:
+        mark = item.get_closest_marker("timeout")
+        if mark and 0 < mark.args[0] < suite_limit_s:
+            item.add_marker(pytest.mark.timeout(suite_limit_s), append=False)
+
+
 def without_sampled(item: pytest.Item) -> Hashable:
     """Return what identifies a test's case, apart from its seed and its sampled parameters."""
     case = getattr(item, "callspec", None)
@@ -78,6 +86,7 @@ def reduce_examples(items: list[pytest.Item]) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None]:
     """Add marks before `-m` reads them, and select after the other plugins have added theirs."""
     add_marks(items)
+    raise_timeouts(items, config.option.timeout or 0)
     yield
     chosen = items
     if config.option.suite:

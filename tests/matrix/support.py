@@ -97,7 +97,7 @@ def rust_program() -> str:
     # The crates take minutes to build, so the directory outlasts changes of the program. Cargo notices those.
     with made("rust", source / "Cargo.toml", source / "Cargo.lock", cache=CACHE) as (directory, empty):
         if empty:
-            fetched = polite(["cargo", "fetch", "--locked"], source)
+            fetched = run_tool(["cargo", "fetch", "--locked"], source)
             if fetched.returncode and any(word in fetched.stderr for word in UNREACHED):
                 pytest.skip(
                     f"needs crates that could not be fetched: {fetched.stderr.strip().splitlines()[-1]}"
@@ -107,19 +107,19 @@ def rust_program() -> str:
 
 
 def make(command: list[str], directory: Path) -> None:
-    done = polite(command, directory)
+    done = run_tool(command, directory)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def polite(command: list[str], directory: Path) -> "subprocess.CompletedProcess[str]":
-    """Run a step of a build, with little claim to the processor: other tests run meanwhile."""
+def run_tool(command: list[str], directory: Path) -> "subprocess.CompletedProcess[str]":
+    """Run a step of a build. A lower priority would make it take ten minutes beside other tests, and time out."""
     return subprocess.run(
-        ["nice", "-n", "5", *command],
+        command,
         cwd=directory,
         env=os.environ | BUILD_ENVIRONMENT,
         capture_output=True,
         text=True,
-        timeout=1100,  # just under a long test's limit: at this priority, Rust's build can take ten minutes
+        timeout=1100,  # just under a long test's limit
         check=False,
     )
 

@@ -8,7 +8,7 @@ import pytest
 import rafka.testing
 from tests.docs.pages import ROOT, blocks
 from tests.jvm.support import FLAGS, LOGGING, jars, made
-from tests.matrix.support import CACHE, HERE, MARKS, go_program, js_program, make, needs, polite
+from tests.matrix.support import CACHE, HERE, MARKS, go_program, js_program, make, needs, run_tool
 
 pytestmark = MARKS
 PAGE = ROOT / "docs/develop/other-clients.md"
@@ -29,7 +29,7 @@ def save_example(library, broker, path):
 
 
 def does_what_the_page_says(broker, command, directory):
-    done = polite(command, directory)
+    done = run_tool(command, directory)
     assert (done.returncode, done.stdout) == (0, "alice: two apples\n"), done.stderr
     assert broker.committed("billing") == {("orders", 0): 1}
 

@@ -112,6 +112,14 @@ def test_the_rounds_take_the_long_tests_in_turn(run_suites):
     assert run_suites("engines")[0].returncode == 1, "a suite without tests fails"
 
 
+def test_a_mark_does_not_shorten_the_time_that_a_suite_allows(run_suites, tmp_path):
+    marks = "pytestmark = [pytest.mark.long, pytest.mark.timeout(0.01)]"
+    example = f"import time, pytest\n{marks}\ndef test_waits(): time.sleep(0.2)"
+    (tmp_path / "tests/test_example.py").write_text(example)
+    done, _ = run_suites("long")
+    assert done.returncode == 0, done.stdout
+
+
 def test_a_costly_file_runs_in_one_of_the_rounds_and_whenever_it_is_named(run_suites, tmp_path):
     (tmp_path / "tests/costly_files.txt").write_text("tests/test_example.py")
     rounds = [

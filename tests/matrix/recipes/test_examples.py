@@ -9,7 +9,7 @@ import pytest
 
 from tests.docs.pages import ROOT, blocks
 from tests.jvm.support import FLAGS, compiled, jars
-from tests.matrix.support import HERE, MARKS, go_program, js_program, needs, polite
+from tests.matrix.support import HERE, MARKS, go_program, js_program, needs, run_tool
 
 pytestmark = MARKS
 
@@ -37,7 +37,7 @@ def saved(language, path):
 
 
 def output_of(command, directory):
-    done = polite(command, directory)
+    done = run_tool(command, directory)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout + done.stderr
 

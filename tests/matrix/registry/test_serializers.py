@@ -11,7 +11,7 @@ import rafka.testing
 from rafka.serdes.schemas.client import RegistryClient
 from rafka.web.clients import ClusterAccess
 from rafka.web.registry.app import registry_app
-from tests.matrix.support import MARKS, go_program, js_program, needs, polite
+from tests.matrix.support import MARKS, go_program, js_program, needs, run_tool
 from tests.web.support import served
 
 pytestmark = MARKS
@@ -36,7 +36,7 @@ def test_each_format_is_registered_found_and_read(language):
         [go_program("registry/go", cgo=True)] if language == "go" else ["node", js_program("registry/js")]
     )
     with rafka.testing.broker() as broker, served(registry_app(ClusterAccess(broker.bootstrap))) as http:
-        done = polite([*command, str(http.base_url)], HERE)
+        done = run_tool([*command, str(http.base_url)], HERE)
         assert done.returncode == 0, done.stderr
         results = [json.loads(line) for line in done.stdout.splitlines()]
         ours = asyncio.run(decoded(str(http.base_url), results))
