@@ -4,7 +4,7 @@ import pytest
 
 from rafka.client.configs import alter_configs, config_values, setting_steps, skip_deleted, skip_refused
 from rafka.client.errors import BrokerError, NotThere, check, check_exists
-from rafka.core.config import resolve
+from rafka.core.config import sources
 from rafka.core.config.resource_types import TOPIC
 from tests.core.node.world import World
 
@@ -28,7 +28,9 @@ def perform(world, script):
 
 
 def own_settings(world, *names, on_refusal=check):
-    return perform(world, config_values(TOPIC, names, KEYS, on_refusal=on_refusal, source=resolve.TOPIC))
+    return perform(
+        world, config_values(TOPIC, names, KEYS, on_refusal=on_refusal, source=sources.DYNAMIC_TOPIC)
+    )
 
 
 def change(world, changes, **options):

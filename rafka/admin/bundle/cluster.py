@@ -21,11 +21,10 @@ from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResponse
 from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.config.resource_types import BROKER, TOPIC
 from rafka.core.config.security.secret import HIDDEN
+from rafka.core.config.sources import DYNAMIC_TOPIC
 
 DETAILS_MAX = 200
 """The most topics whose settings are included, and the most groups of each broker whose lag is included."""
-_TOPIC_OVERRIDE = 1
-"""Kafka's config source DYNAMIC_TOPIC_CONFIG."""
 
 
 def health(topology: Topology) -> Steps[object]:
@@ -50,7 +49,7 @@ def topics(topology: Topology) -> Steps[object]:
             }
         }
     for result in (yield from _configs(TOPIC, sorted(details)[:DETAILS_MAX], None)):
-        result.configs = [entry for entry in result.configs if entry.config_source == _TOPIC_OVERRIDE]
+        result.configs = [entry for entry in result.configs if entry.config_source == DYNAMIC_TOPIC]
         details[result.resource_name]["settings"] = None if result.error_code else _values(result)
     return details
 

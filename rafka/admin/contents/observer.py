@@ -41,6 +41,7 @@ from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.config.resource_types import BROKER, GROUP, TOPIC
 from rafka.core.config.restoring import RESTORE_MARK
 from rafka.core.config.security.secret import HIDDEN
+from rafka.core.config.sources import DYNAMIC_ALL_BROKERS, DYNAMIC_GROUP, DYNAMIC_TOPIC
 from rafka.core.config.topic import MIRROR_MARKS, MIRROR_STATE, STOPPED
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.tenants.settings import TENANT_SETTINGS
@@ -54,8 +55,6 @@ from rafka.net.compression import Compression
 T = TypeVar("T")
 BATCH: Final = 200
 """The most resources in one request."""
-SET_ON_TOPIC, SET_ON_CLUSTER, SET_ON_GROUP = 1, 3, 8
-"""Kafka's numbers for the source of a setting."""
 _LACKING: Final = (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.SECURITY_DISABLED)
 """The errors that mean that the cluster does not support a kind of resource at all."""
 _RAFKAS_OWN: Final = {kind: f"this cluster has no {kind}s: they need Rafka" for kind in ("tenant", "mirror")}
@@ -151,12 +150,12 @@ def _own(result: DescribeConfigsResult, source: int) -> OwnSettings:
 
 def _cluster() -> Steps[OwnSettings]:
     (result,) = yield from _described(BROKER, [EVERY_BROKER])
-    return _own(result, SET_ON_CLUSTER)
+    return _own(result, DYNAMIC_ALL_BROKERS)
 
 
 def _groups(names: Sequence[str]) -> Steps[Mapping[str, OwnSettings]]:
     results = yield from _described(GROUP, names)
-    return {result.resource_name: _own(result, SET_ON_GROUP) for result in results}
+    return {result.resource_name: _own(result, DYNAMIC_GROUP) for result in results}
 
 
 def _tenants() -> Steps[Mapping[str, OwnSettings]]:
@@ -196,7 +195,7 @@ def _topics(
     retention: dict[str, dict[str, str]] = {}
     for start in range(0, len(names), BATCH):
         for result in (yield from _described(TOPIC, names[start : start + BATCH])):
-            settings[result.resource_name] = _own(result, SET_ON_TOPIC)
+            settings[result.resource_name] = _own(result, DYNAMIC_TOPIC)
             text = next((config.value for config in result.configs if config.name == MIN_IN_SYNC), None)
             min_isr[result.resource_name] = int(text or 1)
             retention[result.resource_name] = {

@@ -32,7 +32,7 @@ from rafka.core.api.list_config_resources_response import ListConfigResourcesRes
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListedGroup, ListGroupsResponse
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse
-from rafka.core.config import resolve
+from rafka.core.config import sources
 from rafka.core.config.resource_types import BROKER, GROUP, TOPIC
 from rafka.core.config.security.authorization import SUPER_USERS
 from rafka.core.errors import ErrorCode, RafkaError
@@ -137,7 +137,7 @@ def take_inventory(side: MirrorSide, topics: Collection[str]) -> MirrorProcedure
     names = yield from at(side, topic_names)
     existing = [name for name in names if name in topics]
     settings = yield from read(
-        ItemKind.TOPIC_SETTING, lambda _: overridden_settings(TOPIC, existing, resolve.TOPIC)
+        ItemKind.TOPIC_SETTING, lambda _: overridden_settings(TOPIC, existing, sources.DYNAMIC_TOPIC)
     )
     groups = yield from read(ItemKind.GROUP, group_progress)
     ends = yield from read(ItemKind.RECORDS, lambda topology: offsets_of(topology, existing))
@@ -248,7 +248,7 @@ def _group_settings(_topology: Topology) -> Steps[OverridesByName]:
     names = sorted(
         entry.resource_name for entry in response.config_resources if not prefix_of(entry.resource_name)
     )
-    overrides = yield from overridden_settings(GROUP, names, resolve.DYNAMIC_GROUP)
+    overrides = yield from overridden_settings(GROUP, names, sources.DYNAMIC_GROUP)
     return {name: settings for name, settings in overrides.items() if settings}
 
 

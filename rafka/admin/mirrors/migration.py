@@ -13,7 +13,7 @@ from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST
 from rafka.client.script import Steps, call
 from rafka.core.api.api_versions_response import ApiVersionsResponse
-from rafka.core.config import resolve
+from rafka.core.config import sources
 from rafka.core.config.from_kafka import PROVIDERS, differing_defaults, unapplied_changes
 from rafka.core.config.quorum import STATIC_QUORUM_REMEDY
 from rafka.core.config.resource_types import BROKER, TOPIC
@@ -126,9 +126,9 @@ def _broker_settings(
         for origin in entry.synonyms:  # the value in effect comes first
             if origin.name != entry.name or entry.name.startswith(PROVIDERS):
                 continue
-            if origin.source in (resolve.DYNAMIC_BROKER, resolve.DYNAMIC_ALL_BROKERS):
+            if origin.source in (sources.DYNAMIC_BROKER, sources.DYNAMIC_ALL_BROKERS):
                 changes.setdefault(entry.name, origin.value)
-            elif origin.source == resolve.STATIC and origin.value is not None:
+            elif origin.source == sources.STATIC and origin.value is not None:
                 started_with[entry.name] = origin.value
     node = str(node_id)
     findings = difference_findings(node, unapplied_changes(changes, started_with if file is None else file))
@@ -140,7 +140,9 @@ def _broker_settings(
 
 
 def _topic_settings(topology: Topology) -> Steps[list[MoveFinding]]:
-    overrides = yield from overridden_settings(TOPIC, (yield from topic_names(topology)), resolve.TOPIC)
+    overrides = yield from overridden_settings(
+        TOPIC, (yield from topic_names(topology)), sources.DYNAMIC_TOPIC
+    )
     return [
         MoveFinding(ItemKind.TOPIC_SETTING, f"{topic} {name}={text}", *verdict)
         for topic, settings in overrides.items()

@@ -29,9 +29,9 @@ from rafka.client.reports.probes.prober import BrokerProber, impatient
 from rafka.client.reports.topic_scan import offset_ranges
 from rafka.client.script import Steps
 from rafka.client.share.declaration import has_dead_letters
-from rafka.core.config.resolve import DYNAMIC_GROUP
 from rafka.core.config.resource_types import GROUP as GROUP_RESOURCE
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
+from rafka.core.config.sources import DYNAMIC_GROUP
 from rafka.core.record.compression import Codecs
 from rafka.programs.results.programs import output_topics
 

@@ -9,8 +9,8 @@ from rafka.client.script import Steps
 from rafka.common.formats.settings.exposure import open_listeners, why_metrics_are_withheld
 from rafka.common.formats.settings.idle_protections import idle_protections
 from rafka.core.config.quorum import controller_names
-from rafka.core.config.resolve import STATIC
 from rafka.core.config.resource_types import BROKER
+from rafka.core.config.sources import STATIC
 
 
 def security_repairs(topology: Topology) -> Steps[list[str]]:

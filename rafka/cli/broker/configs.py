@@ -17,22 +17,21 @@ from rafka.client.admin_requests import (
 from rafka.common.formats.units import setting_in_base_unit
 from rafka.core.api.describe_configs_response import DescribeConfigsResourceResult, DescribeConfigsResponse
 from rafka.core.api.incremental_alter_configs_response import IncrementalAlterConfigsResponse
+from rafka.core.config import sources
 from rafka.core.config.resource_types import BROKER, BROKER_LOGGER
 from rafka.core.config.setting import nearest
 from rafka.core.errors import RafkaError
 
 SET, DELETE, APPEND, SUBTRACT = range(4)
 """The operations of IncrementalAlterConfigs."""
-OWN, GROUPS_OWN = 1, 8
-"""Kafka's config sources for an override on a topic and on a group."""
 SOURCES = {
-    OWN: "topic",
-    2: "this broker, while running",
-    3: "all brokers, while running",
-    4: "broker's file or command line",
-    5: "default",
-    7: "client metrics",
-    GROUPS_OWN: "group",
+    sources.DYNAMIC_TOPIC: "topic",
+    sources.DYNAMIC_BROKER: "this broker, while running",
+    sources.DYNAMIC_ALL_BROKERS: "all brokers, while running",
+    sources.STATIC: "broker's file or command line",
+    sources.DEFAULT: "default",
+    sources.DYNAMIC_CLIENT_METRICS: "client metrics",
+    sources.DYNAMIC_GROUP: "group",
 }
 DescribedConfig = DescribeConfigsResourceResult
 ConfigChanges = dict[str, str | None]
@@ -145,7 +144,8 @@ def show_or_change(
                 click.echo(f"changed {', '.join(changes)} of {name}")
                 return
         entries = describe(connection, resource)
-    entries.sort(key=lambda entry: (entry.config_source not in (OWN, GROUPS_OWN), entry.name))
+    overrides = sources.DYNAMIC_TOPIC, sources.DYNAMIC_GROUP
+    entries.sort(key=lambda entry: (entry.config_source not in overrides, entry.name))
     if as_json:
         show_json({"name": name, "settings": [as_data(entry) for entry in entries]})
     else:

@@ -13,7 +13,7 @@ from rafka.client.network.topology import Topology
 from rafka.client.protections import need_encrypted_outputs
 from rafka.client.script import Steps
 from rafka.client.share.finished_jobs import JOB_TOPIC_MARK
-from rafka.core.config import resolve
+from rafka.core.config import sources
 from rafka.core.config.resource_types import TOPIC
 from rafka.core.tenant.names import prefix_of
 
@@ -97,7 +97,7 @@ def adopt_topics(topics: JobTopics) -> Steps[None]:
     """
     names = [*topics.queues.values(), topics.events]
     in_force = yield from config_values(TOPIC, names, on_refusal=skip_refused)
-    chosen = yield from config_values(TOPIC, names, on_refusal=skip_refused, source=resolve.TOPIC)
+    chosen = yield from config_values(TOPIC, names, on_refusal=skip_refused, source=sources.DYNAMIC_TOPIC)
     for name, settings in in_force.items():
         wanted = NO_RETENTION_LIMIT | topics.settings[name]
         for key in ("cleanup.policy", *_OWN_TIMES):

@@ -6,11 +6,9 @@ from typing import Any
 from rafka.client.offsets import TopicPartition
 from rafka.core.api.describe_groups_response import DescribedGroup
 from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseTopic
+from rafka.core.config import sources
 from rafka.core.shape import field, value
 from rafka.core.types import Uuid
-
-DEFAULT_SOURCE = 5
-"""Kafka's number for a config that has its default value (DEFAULT_CONFIG)."""
 
 
 @value
@@ -48,7 +46,7 @@ class ConfigEntry:
     @property
     def is_default(self) -> bool:
         """Whether the config has its default value."""
-        return self.source == DEFAULT_SOURCE
+        return self.source == sources.DEFAULT
 
 
 @value

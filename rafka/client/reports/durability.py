@@ -13,9 +13,10 @@ from rafka.client.script import Steps
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.config.racks import AUTO_LIMIT, LEADER_RACK, MIN_RACKS, RACK_LIMIT
 from rafka.core.config.remote.tiering import DISKLESS, is_diskless
+from rafka.core.config.resource_types import BROKER, TOPIC
+from rafka.core.config.sources import DYNAMIC_TOPIC
 from rafka.core.shape import field, value
 
-TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
 MIN_IN_SYNC = "min.insync.replicas"
 
 
@@ -54,14 +55,14 @@ def rack_rules(metadata: MetadataResponse) -> Steps[RackRules]:
     racks = {broker.node_id: broker.rack for broker in metadata.brokers if broker.rack}
     names = [topic.name for topic in metadata.topics if topic.name]
     keys = [MIN_RACKS, LEADER_RACK]
-    settings = yield from config_values(TOPIC_RESOURCE, names if racks else (), keys, on_refusal=skip_refused)
+    settings = yield from config_values(TOPIC, names if racks else (), keys, on_refusal=skip_refused)
     minimums = {topic: int(values.get(MIN_RACKS) or 1) for topic, values in settings.items()}
     configured = {topic: minimum for topic, minimum in minimums.items() if minimum != 1}
     preferred = {topic: rack for topic, values in settings.items() if (rack := values.get(LEADER_RACK))}
     if not configured:
         return RackRules(racks, preferred=preferred)
     defaults = yield from config_values(
-        BROKER_RESOURCE, [EVERY_BROKER], [RACK_LIMIT, AUTO_LIMIT], on_refusal=skip_refused
+        BROKER, [EVERY_BROKER], [RACK_LIMIT, AUTO_LIMIT], on_refusal=skip_refused
     )
     values = defaults.get(EVERY_BROKER, {})
     limit = values.get(RACK_LIMIT)
@@ -72,22 +73,22 @@ def rack_rules(metadata: MetadataResponse) -> Steps[RackRules]:
 
 def topic_durability(name: str) -> Steps[Literal["fsync", "os", "store"]]:
     """Return where an acknowledged record is: on the disk, maybe only in the page cache, or in the object store."""
-    from rafka.core.config.resolve import TOPIC, syncs
+    from rafka.core.config.resolve import syncs
 
     keys = ["flush", "flush.messages", "flush.ms", DISKLESS]
-    (result,) = yield from describe_configs([(TOPIC_RESOURCE, name)], keys, on_refusal=check_exists)
+    (result,) = yield from describe_configs([(TOPIC, name)], keys, on_refusal=check_exists)
     values = {config.name: config.value or "" for config in result.configs}
     if is_diskless(values):
         return "store"
     if "flush" not in values:
         return "fsync" if values.get("flush.messages") == "1" else "os"
     overrides = {
-        config.name: config.value or "" for config in result.configs if config.config_source == TOPIC
+        config.name: config.value or "" for config in result.configs if config.config_source == DYNAMIC_TOPIC
     }
     return "fsync" if syncs(overrides, values) else "os"
 
 
 def min_in_sync(topics: Collection[str]) -> Steps[dict[str, int]]:
     """Return the min.insync.replicas of those topics that still exist."""
-    settings = yield from config_values(TOPIC_RESOURCE, topics, [MIN_IN_SYNC], on_refusal=skip_deleted)
+    settings = yield from config_values(TOPIC, topics, [MIN_IN_SYNC], on_refusal=skip_deleted)
     return {topic: int(values.get(MIN_IN_SYNC) or 1) for topic, values in settings.items()}

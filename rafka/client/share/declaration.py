@@ -19,7 +19,7 @@ from rafka.client.protections import need_encrypted_outputs
 from rafka.client.script import PROBE_MS, Sleep, Steps, call
 from rafka.client.share.finished_jobs import JOB_TOPIC_MARK
 from rafka.core.api.api_versions_response import ApiVersionsResponse
-from rafka.core.config import resolve
+from rafka.core.config import sources
 from rafka.core.config.group import COPIES_RECORDS, ISOLATION_LEVEL, OFFSET_RESET, RETRY_BACKOFF
 from rafka.core.config.resource_types import BROKER, GROUP, TOPIC
 from rafka.core.errors import ErrorCode
@@ -162,7 +162,7 @@ def own_settings(group: str, node: int | None = None) -> Steps[dict[str, str]]:
     """Return the settings that somebody has given a group."""
     with _needing("DescribeConfigs", f"group {group}"):
         settings = yield from config_values(
-            GROUP, [group], on_refusal=check, source=resolve.DYNAMIC_GROUP, node=node, timeout_ms=PROBE_MS
+            GROUP, [group], on_refusal=check, source=sources.DYNAMIC_GROUP, node=node, timeout_ms=PROBE_MS
         )
     return settings[group]
 

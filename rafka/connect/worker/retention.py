@@ -22,7 +22,7 @@ from rafka.connect.errors import FatalError
 from rafka.connect.records import EncodedColumns, RecordOrigin
 from rafka.connect.worker.task import ConnectTask
 from rafka.core.append import FRESH_MS
-from rafka.core.config import resolve
+from rafka.core.config import sources
 
 TIME_HEADER = "rafka.connect.timestamp"
 """The first header of a record that was given the present time. It has the record's own."""
@@ -122,7 +122,9 @@ class RetentionGuard:
             lambda cluster: look_up_protections(cluster.topology, [topic]), f"describing {topic}"
         )
         is_derived = topic in protections and not set(inputs).isdisjoint(protections[topic].origins)
-        return is_derived and self._admin.describe_configs(topic)["retention.ms"].source != resolve.TOPIC
+        return (
+            is_derived and self._admin.describe_configs(topic)["retention.ms"].source != sources.DYNAMIC_TOPIC
+        )
 
     def _warn(self, topic: str, what: str, setting: str) -> None:
         if (topic, setting) not in self._warned and not self._task.is_linked:

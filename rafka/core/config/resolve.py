@@ -26,6 +26,7 @@ from rafka.core.config.remote.tiering import DISKLESS_DEFAULTS, is_diskless, loc
 from rafka.core.config.restoring import RESTORE_MARK, restore_mark_in
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.setting import Setting, entries
+from rafka.core.config.sources import DEFAULT, DYNAMIC_ALL_BROKERS, DYNAMIC_BROKER, DYNAMIC_TOPIC, STATIC
 from rafka.core.config.throttled import (
     FOLLOWER_RATE,
     FOLLOWER_REPLICAS,
@@ -47,15 +48,6 @@ from rafka.core.config.topic import (
     policies,
 )
 from rafka.core.shape import evolve, value
-
-# The sources of a value, with their numbers in DescribeConfigs.
-TOPIC = 1
-DYNAMIC_BROKER = 2
-DYNAMIC_ALL_BROKERS = 3
-STATIC = 4
-DEFAULT = 5
-DYNAMIC_CLIENT_METRICS = 7
-DYNAMIC_GROUP = 8
 
 _MS_PER_UNIT = {
     "log.retention.minutes": 60_000,
@@ -86,7 +78,7 @@ class Origin:
     """The name of the setting, or of the synonym that has the value."""
     value: str
     source: int
-    """The number of the layer, such as TOPIC or STATIC."""
+    """The number of the layer, such as DYNAMIC_TOPIC or STATIC."""
 
 
 def broker_origins(setting: Setting, layers: Layers) -> list[Origin]:
@@ -113,7 +105,7 @@ def broker_number(name: str, layers: Layers) -> int:
 
 def topic_origins(setting: Setting, own: Mapping[str, str], layers: Layers) -> list[Origin]:
     """Return all values of a topic setting, the effective value first. `own` has the topic's overrides."""
-    origins = [Origin(setting.name, own[setting.name], TOPIC)] if setting.name in own else []
+    origins = [Origin(setting.name, own[setting.name], DYNAMIC_TOPIC)] if setting.name in own else []
     defaults: list[Origin] = []
     for synonym in setting.synonyms:
         for origin in broker_origins(BROKER_SETTINGS[synonym], layers):

@@ -6,7 +6,7 @@ from typing import Any
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.api.fetch_response import FetchResponse
 from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseTopic
-from rafka.core.config.resolve import DEFAULT, STATIC
+from rafka.core.config.sources import DEFAULT, STATIC
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.message.base import replaced

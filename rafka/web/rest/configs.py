@@ -6,10 +6,10 @@ from rafka.client import configs
 from rafka.client.admin_requests import SettingStep
 from rafka.client.configs import DELETE, SET, check_as, describe_configs
 from rafka.client.reports.coverage import copies_left_plain
-from rafka.client.reports.descriptions import DEFAULT_SOURCE
 from rafka.common.formats.http_error import HttpError
 from rafka.common.formats.json_fields import JsonObject, json_object, optional, required
 from rafka.common.formats.strict_json import dump_json
+from rafka.core.config import sources
 from rafka.core.config.resource_types import BROKER, TOPIC
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.web.json_api import json_body, short
@@ -17,11 +17,11 @@ from rafka.web.rest.call import RestCall
 from rafka.web.rest.shapes import fields_of
 
 _SOURCES = {
-    1: "DYNAMIC_TOPIC_CONFIG",
-    2: "DYNAMIC_BROKER_CONFIG",
-    3: "DYNAMIC_DEFAULT_BROKER_CONFIG",
-    4: "STATIC_BROKER_CONFIG",
-    DEFAULT_SOURCE: "DEFAULT_CONFIG",
+    sources.DYNAMIC_TOPIC: "DYNAMIC_TOPIC_CONFIG",
+    sources.DYNAMIC_BROKER: "DYNAMIC_BROKER_CONFIG",
+    sources.DYNAMIC_ALL_BROKERS: "DYNAMIC_DEFAULT_BROKER_CONFIG",
+    sources.STATIC: "STATIC_BROKER_CONFIG",
+    sources.DEFAULT: "DEFAULT_CONFIG",
 }
 _OPERATIONS = {"SET": SET, "DELETE": DELETE}
 
@@ -122,7 +122,7 @@ async def _configs(call: RestCall, names: list[str] | None) -> list[JsonObject]:
             (*owner.path, config.name),
             **owner.fields,
             **_setting(config.name, config.value, config.config_source),
-            is_default=config.config_source == DEFAULT_SOURCE,
+            is_default=config.config_source == sources.DEFAULT,
             is_read_only=config.read_only,
             is_sensitive=config.is_sensitive,
             synonyms=[_setting(other.name, other.value, other.source) for other in config.synonyms],

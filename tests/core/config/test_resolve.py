@@ -2,17 +2,8 @@
 
 import pytest
 
-from rafka.core.config.resolve import (
-    DEFAULT,
-    DYNAMIC_ALL_BROKERS,
-    DYNAMIC_BROKER,
-    STATIC,
-    TOPIC,
-    Layers,
-    log_config,
-    topic_origins,
-    topic_value,
-)
+from rafka.core.config.resolve import Layers, log_config, topic_origins, topic_value
+from rafka.core.config.sources import DEFAULT, DYNAMIC_ALL_BROKERS, DYNAMIC_BROKER, DYNAMIC_TOPIC, STATIC
 from rafka.core.config.topic import NEVER, TOPIC_SETTINGS, check_together, policies
 from rafka.core.errors import ConfigError
 
@@ -26,7 +17,7 @@ def layers(this_broker=None, all_brokers=None, static=None):
 def test_the_nearest_layer_holds():
     name = "log.retention.ms"
     every = {"this_broker": {name: "2"}, "all_brokers": {name: "3"}, "static": {name: "4"}}
-    assert topic_value(RETENTION, {"retention.ms": "1"}, layers(**every)) == ("1", TOPIC)
+    assert topic_value(RETENTION, {"retention.ms": "1"}, layers(**every)) == ("1", DYNAMIC_TOPIC)
     expected = [("2", DYNAMIC_BROKER), ("3", DYNAMIC_ALL_BROKERS), ("4", STATIC)]
     for layer, value in zip(list(every), expected, strict=True):
         assert topic_value(RETENTION, {}, layers(**every)) == value
@@ -45,7 +36,7 @@ def test_every_layers_value_is_a_synonym_the_one_that_holds_first():
         RETENTION, {"retention.ms": "1"}, layers(static={"log.retention.hours": "2", "log.retention.ms": "3"})
     )
     assert [(o.name, o.value, o.source) for o in found] == [
-        ("retention.ms", "1", TOPIC),
+        ("retention.ms", "1", DYNAMIC_TOPIC),
         ("log.retention.ms", "3", STATIC),
         ("log.retention.hours", "2", STATIC),
         ("log.retention.hours", "168", DEFAULT),

@@ -13,13 +13,13 @@ from typing import Final, NamedTuple
 from rafka.client.configs import config_values, skip_deleted
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
-from rafka.client.reports.durability import TOPIC_RESOURCE
 from rafka.client.reports.storage.description import StorageReport
 from rafka.client.script import Steps
 from rafka.core.api.describe_backup_response import DescribeBackupResponse
 from rafka.core.api.describe_storage_response import DescribedStorageTopic
 from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseTopic
 from rafka.core.config.remote.tiering import CACHED_MS, DISKLESS, TAIL_BYTES, is_diskless
+from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.setting import entries
 from rafka.core.config.topic import MIRROR_STATE, RECEIPTS, STOPPED
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
@@ -189,7 +189,7 @@ def cluster_use(
     """Return the use of the topics that the user may describe, from two samples."""
     metadata = yield from fetch_metadata(None, topology)
     names = [topic.name for topic in metadata.topics if topic.name and topic.partitions]
-    settings = yield from config_values(TOPIC_RESOURCE, names, _SETTINGS, on_refusal=skip_deleted)
+    settings = yield from config_values(TOPIC, names, _SETTINGS, on_refusal=skip_deleted)
     return use_of(metadata, settings, (first, last), apart_ms)
 
 

@@ -12,10 +12,9 @@ from rafka.client.reports.descriptions import ConfigEntry, TopicDescription
 from rafka.connect.cluster import ensure_topic
 from rafka.connect.errors import FatalError
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
+from rafka.core.config.sources import DYNAMIC_TOPIC
 from rafka.core.config.topic import SCHEMA_VALIDATION
 
-SET_ON_TOPIC = 1
-"""The config source, in DescribeConfigs, of a setting that was set on the topic itself."""
 ALWAYS_COPIED = ("cleanup.policy", "retention.ms", "retention.bytes", "max.message.bytes")
 """Copied also where they are the cluster's defaults, since other defaults would lose or refuse records."""
 LOCAL = re.compile(
@@ -63,7 +62,7 @@ def conform(admin: Admin, name: str, original: MirroredTopic) -> None:
     wanted = KEEPING_TIMESTAMPS | {
         key: entry.value
         for key, entry in original.configs.items()
-        if (entry.source == SET_ON_TOPIC or key in ALWAYS_COPIED) and not LOCAL.fullmatch(key)
+        if (entry.source == DYNAMIC_TOPIC or key in ALWAYS_COPIED) and not LOCAL.fullmatch(key)
     }
     changes: dict[str, str | None] = {}
     present_configs = admin.describe_configs(name)
@@ -71,10 +70,10 @@ def conform(admin: Admin, name: str, original: MirroredTopic) -> None:
         if key in wanted:
             if wanted[key] != present.value:
                 changes[key] = wanted[key]
-        elif present.source == SET_ON_TOPIC and key in original.configs and not LOCAL.fullmatch(key):
+        elif present.source == DYNAMIC_TOPIC and key in original.configs and not LOCAL.fullmatch(key):
             changes[key] = None
     limit = present_configs["max.message.bytes"]
-    if limit.source == SET_ON_TOPIC and int(limit.value or 0) > original.batch_bytes_max:
+    if limit.source == DYNAMIC_TOPIC and int(limit.value or 0) > original.batch_bytes_max:
         # Never lower the copy's own limit. It may have been raised for older records of the original, or for a
         # record that has grown by the header with its original offset.
         changes.pop(limit.name, None)

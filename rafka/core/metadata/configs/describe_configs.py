@@ -26,18 +26,11 @@ from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.inert import STORED_SETTINGS
 from rafka.core.config.quorum import DEFAULT_REPLICAS
 from rafka.core.config.remote.tiering import is_diskless
-from rafka.core.config.resolve import (
-    DEFAULT,
-    DYNAMIC_ALL_BROKERS,
-    STATIC,
-    Origin,
-    broker_origins,
-    topic_origins,
-    topic_value,
-)
+from rafka.core.config.resolve import Origin, broker_origins, topic_origins, topic_value
 from rafka.core.config.resource_types import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC
 from rafka.core.config.security.listeners import override_of
 from rafka.core.config.setting import INT32_MAX, Setting
+from rafka.core.config.sources import DEFAULT, DYNAMIC_ALL_BROKERS, STATIC
 from rafka.core.config.topic import MIRROR_MARKS, SHOWN_IF_SET, TOPIC_SETTINGS
 from rafka.core.errors import ErrorCode, LocalProtocolError
 from rafka.core.message import encode

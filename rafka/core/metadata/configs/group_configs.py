@@ -12,8 +12,9 @@ from rafka.core.config.group import (
     group_text,
     wrong_with_group,
 )
-from rafka.core.config.resolve import DEFAULT, DYNAMIC_GROUP, Origin, broker_origins
+from rafka.core.config.resolve import Origin, broker_origins
 from rafka.core.config.setting import Setting
+from rafka.core.config.sources import DEFAULT, DYNAMIC_GROUP
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.capabilities import DELAYED_RETRIES, capability_refusal, delays_retries
 from rafka.core.metadata.configs.topic_configs import parsed

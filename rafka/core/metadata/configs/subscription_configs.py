@@ -3,8 +3,9 @@
 from collections.abc import Iterator, Mapping
 
 from rafka.core.config.client_metrics import INTERVAL, INTERVALS_MS, SUBSCRIPTION_SETTINGS
-from rafka.core.config.resolve import DYNAMIC_CLIENT_METRICS, Origin
+from rafka.core.config.resolve import Origin
 from rafka.core.config.setting import Setting
+from rafka.core.config.sources import DYNAMIC_CLIENT_METRICS
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.configs.topic_configs import parsed
 from rafka.core.metadata.decision import Refusal

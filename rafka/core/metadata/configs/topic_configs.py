@@ -7,9 +7,10 @@ message, instead of raising.
 from collections.abc import Mapping
 
 from rafka.core.api.create_topics_response import CreatableTopicConfigs
-from rafka.core.config.resolve import TOPIC, Layers, effective, inherited_values
+from rafka.core.config.resolve import Layers, effective, inherited_values
 from rafka.core.config.security.encryption import ENCRYPTION_KEY, KEY_IDS
 from rafka.core.config.setting import Setting, nearest
+from rafka.core.config.sources import DYNAMIC_TOPIC
 from rafka.core.config.topic import MIRROR_MARKS, SHOWN_IF_SET, TOPIC_SETTINGS, check_together
 from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.metadata.configs.encryption import with_encryption
@@ -80,7 +81,7 @@ def created_configs(own: Mapping[str, str], layers: Layers) -> list[CreatableTop
     """Return every setting of a new topic with its value and source. Encryption settings appear only if they are
     set.
     """
-    values = dict(inherited_values(own, layers)) | {name: (text, TOPIC) for name, text in own.items()}
+    values = dict(inherited_values(own, layers)) | {name: (text, DYNAMIC_TOPIC) for name, text in own.items()}
     for name in {ENCRYPTION_KEY, KEY_IDS, *SHOWN_IF_SET}.difference(own):
         del values[name]
     return [

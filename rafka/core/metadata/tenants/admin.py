@@ -6,10 +6,11 @@ A tenant is an isolated namespace in the cluster: the stored names of its topics
 
 from collections.abc import Iterator, Mapping
 
-from rafka.core.config.resolve import DYNAMIC_ALL_BROKERS, Origin
+from rafka.core.config.resolve import Origin
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.security.tenants import wrong_with_tenant
 from rafka.core.config.setting import ConfigType, Setting
+from rafka.core.config.sources import DYNAMIC_ALL_BROKERS
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.capabilities import TENANTS, capability_refusal

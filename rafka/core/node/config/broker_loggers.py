@@ -5,7 +5,7 @@ Source: KIP-412; Kafka's `RuntimeLoggerManager`.
 """
 
 from collections import Counter
-from typing import Any, Final
+from typing import Any
 
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import (
@@ -30,6 +30,7 @@ from rafka.core.config.loggers import (
 )
 from rafka.core.config.observability import LOGGER_LEVELS
 from rafka.core.config.resource_types import BROKER_LOGGER
+from rafka.core.config.sources import DYNAMIC_BROKER_LOGGER
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
@@ -43,8 +44,6 @@ from rafka.core.shape import mutable
 from rafka.core.types import Now, request_id
 
 _SET, _DELETE = 0, 1
-_LOGGER_SOURCE: Final = 6
-"""DYNAMIC_BROKER_LOGGER_CONFIG."""
 
 
 @mutable(repr=False)
@@ -119,7 +118,7 @@ class BrokerLoggers:
             return result
         result.configs = [
             DescribeConfigsResourceResult(
-                name=logger, value=self.levels.of(logger), config_source=_LOGGER_SOURCE
+                name=logger, value=self.levels.of(logger), config_source=DYNAMIC_BROKER_LOGGER
             )
             for logger in LOGGERS
             if not keys or logger in keys

@@ -23,8 +23,8 @@ from rafka.core.api.update_mirror_request import SourceEntity, SourceEntityValue
 from rafka.core.api.update_mirror_response import UpdateMirrorResponse
 from rafka.core.config.group import GROUP_SETTINGS
 from rafka.core.config.remote.mirror import COPIES_GROUP_SETTINGS
-from rafka.core.config.resolve import DYNAMIC_GROUP
 from rafka.core.config.resource_types import GROUP
+from rafka.core.config.sources import DYNAMIC_GROUP
 from rafka.core.errors import ErrorCode, code_of
 from rafka.core.message import Message
 from rafka.core.metadata.capabilities import MIRRORED_ENTITIES, is_available

@@ -27,7 +27,7 @@ from rafka.core.api.update_mirror_request import (
     UpdateMirrorRequest,
 )
 from rafka.core.api.update_mirror_response import UpdateMirrorResponse
-from rafka.core.config import resolve
+from rafka.core.config import resolve, sources
 from rafka.core.config.log import SEGMENT_BYTES_MIN
 from rafka.core.config.resource_types import TOPIC
 from rafka.core.config.setting import entries
@@ -313,7 +313,7 @@ class TopicRounds(Rounds):
                     text = TOPIC_SETTINGS[entry.name].parse(entry.value)
                 except ConfigError:
                     text = _nearest_value(entry.name, entry.value)
-                if entry.config_source == resolve.TOPIC or text != defaults[entry.name][0]:
+                if entry.config_source == sources.DYNAMIC_TOPIC or text != defaults[entry.name][0]:
                     settings[entry.name] = text
         return settings
 

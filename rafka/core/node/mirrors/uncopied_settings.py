@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from rafka.core.api.describe_configs_response import DescribeConfigsResult
-from rafka.core.config import resolve
+from rafka.core.config import resolve, sources
 from rafka.core.config.remote.tiering import IS_TIERED, is_tiered
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.topic import LEGAL_HOLD, PRESERVE, TOPIC_SETTINGS
@@ -28,7 +28,7 @@ def uncopied_settings(result: DescribeConfigsResult, mirror: Mirror) -> dict[str
     """Return those overrides of a source topic that are translated or stay behind."""
     settings = {}
     for entry in result.configs:
-        if entry.config_source != resolve.TOPIC or not entry.value or entry.name not in TRANSFERS:
+        if entry.config_source != sources.DYNAMIC_TOPIC or not entry.value or entry.name not in TRANSFERS:
             continue
         is_translated = entry.name in TRANSLATED and entry.value != TOPIC_SETTINGS[entry.name].default
         stays = TRANSFERS[entry.name].mirror is SettingFate.STAYS

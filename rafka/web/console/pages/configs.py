@@ -12,12 +12,12 @@ from rafka.client.configs import alter_configs, describe_configs, setting_steps
 from rafka.client.errors import NotAuthorized, check_exists
 from rafka.client.offsets import EARLIEST, TopicPartition
 from rafka.client.reports.coverage import copies_left_plain
-from rafka.client.reports.descriptions import DEFAULT_SOURCE
 from rafka.client.reports.groups import SHARE
 from rafka.client.reports.offset_reset import ResetGoal, reset_targets
 from rafka.client.reports.records import offsets_at
 from rafka.common.formats.units import counted, setting_in_base_unit, size_text
 from rafka.core.api.describe_configs_response import DescribeConfigsResourceResult
+from rafka.core.config import sources
 from rafka.core.config.resource_types import BROKER, GROUP, TOPIC
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.topic import TOPIC_SETTINGS
@@ -26,14 +26,12 @@ from rafka.web.console.records.content import MASK
 from rafka.web.console.rendering import setting_hint, url
 from rafka.web.console.topics import RETENTION_KEYS, TopicRetention, settings_of, topic_page, usages_of
 
-TOPIC_SOURCE, GROUP_SOURCE = 1, 8
-"""Kafka's `ConfigSource` numbers for a value that is set on the topic, or on the group."""
 SOURCES = {
-    TOPIC_SOURCE: "topic",
-    2: "broker, while running",
-    3: "all brokers",
-    4: "broker",
-    GROUP_SOURCE: "group",
+    sources.DYNAMIC_TOPIC: "topic",
+    sources.DYNAMIC_BROKER: "broker, while running",
+    sources.DYNAMIC_ALL_BROKERS: "all brokers",
+    sources.STATIC: "broker",
+    sources.DYNAMIC_GROUP: "group",
 }
 COMMON = (*RETENTION_KEYS, "min.insync.replicas", "max.message.bytes", "compression.type")
 """The settings of a topic that people look for most."""
@@ -173,7 +171,7 @@ async def _settings(
             (priority for priority, start in enumerate(first) if entry.name.startswith(start)), len(first)
         )
         return (
-            entry.config_source not in (TOPIC_SOURCE, GROUP_SOURCE),
+            entry.config_source not in (sources.DYNAMIC_TOPIC, sources.DYNAMIC_GROUP),
             priority,
             entry.config_source,
             entry.name,
@@ -197,12 +195,12 @@ def _check_code(code: int, name: str, _message: str | None) -> None:
 
 def _row(entry: DescribeConfigsResourceResult) -> SettingRow:
     """Convert an entry of DescribeConfigs. Its first synonym from another source gives the inherited value."""
-    source = "" if entry.config_source == DEFAULT_SOURCE else SOURCES.get(entry.config_source, "")
+    source = "" if entry.config_source == sources.DEFAULT else SOURCES.get(entry.config_source, "")
     fallback = next((synonym for synonym in entry.synonyms if synonym.source != entry.config_source), None)
     inherited = None if fallback is None else fallback.value
     if fallback is not None and not fallback.name.endswith(entry.name.rpartition(".")[2]):
         inherited = f"{fallback.name}={inherited}"  # its unit may differ, as that of log.retention.hours
-    if fallback is None and entry.config_source == TOPIC_SOURCE and entry.name in TOPIC_SETTINGS:
+    if fallback is None and entry.config_source == sources.DYNAMIC_TOPIC and entry.name in TOPIC_SETTINGS:
         inherited = TOPIC_SETTINGS[entry.name].default
     # Apache Kafka sends paragraphs of HTML.
     text = re.sub(r"</?(?:a|b|br|code|i|li|p|ul)\b[^<>]*>", "", entry.documentation or "")
