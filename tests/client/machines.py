@@ -64,8 +64,12 @@ def profiled(function):
         gc.enable()
 
 
-def is_interrupted(action, at):
-    """Raise KeyboardInterrupt at an action's n-th call or return from C, which is where Python handles signals."""
+class Shutdown(Exception):
+    """What a program's own signal handler may raise."""
+
+
+def is_interrupted(action, at, error=KeyboardInterrupt):
+    """Raise an error at an action's n-th call or return from C, which is where Python handles signals."""
     points = count()
 
     def interrupt(frame, event, function):
@@ -75,12 +79,12 @@ def is_interrupted(action, at):
         # Only Python 3.14 handles one between `__enter__` and its block.
         is_return = event == "c_return" and (function.__name__ != "__enter__" or sys.version_info < (3, 15))
         if is_ours and (is_call or is_return) and next(points) == at:
-            raise KeyboardInterrupt
+            raise error
 
     try:
         with speedups.interpreted(), profiled(interrupt):  # a signal cannot interrupt compiled code
             action()
-    except KeyboardInterrupt:
+    except error:
         return True
     return False
 

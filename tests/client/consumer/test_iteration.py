@@ -14,7 +14,7 @@ from rafka.client.errors import BrokerError, Closed
 from rafka.client.offsets import TopicPartition
 from rafka.core.errors import ErrorCode
 from tests.client.interfaces import run_at_once, until
-from tests.client.machines import is_interrupted, reading, requests, write
+from tests.client.machines import Shutdown, is_interrupted, reading, requests, write
 from tests.client.model import ClusterModel
 
 T0, T1 = TopicPartition("t", 0), TopicPartition("t", 1)
@@ -253,8 +253,10 @@ def test_a_revocation_comes_before_the_next_record(live, filled, monkeypatch, pr
 @pytest.mark.parametrize(
     ("method", "taken"), [("__anext__", 0), ("__anext__", 1), ("poll", 0), ("poll_batches", 0)]
 )
-def test_ctrl_c_anywhere_in_a_client_call_leaves_its_records_unread(
-    interface, live, filled, monkeypatch, method, taken
+@pytest.mark.sampled("error")
+@pytest.mark.parametrize("error", [KeyboardInterrupt, Shutdown])
+def test_a_signal_anywhere_in_a_client_call_leaves_its_records_unread(
+    interface, live, filled, monkeypatch, method, taken, error
 ):
     monkeypatch.setattr(cursor, "LIFETIME_NS", 1 << 60)
     place = TopicPartition(filled, 0)
@@ -267,7 +269,7 @@ def test_ctrl_c_anywhere_in_a_client_call_leaves_its_records_unread(
                 await interface.until(lambda: consumer.machine._assigned[place].has_records)
                 for _ in range(taken):
                     await anext(consumer)
-                if not is_interrupted(partial(run_at_once, getattr(consumer, method)), at):
+                if not is_interrupted(partial(run_at_once, getattr(consumer, method)), at, error):
                     break
                 assert [record.offset for record in await consumer.poll(30, 1)] == [taken], at
         assert at > 3
