@@ -1,8 +1,6 @@
 """One shop goes through all the steps of steps.py, and all the checks of checks.py follow each step.
 
 Each pair of a step and a check is a test. The steps run once, in order, as far as the selected tests need them.
-A check that needs behaviour which Rafka lacks is a strict expected failure, listed in `LIMITATIONS`. Only the comparison
-may fail there, and the later steps still run.
 """
 
 import pytest
@@ -24,24 +22,11 @@ def since(step):
 
 LONG_STEPS = since("schema_change")
 
-LIMITATIONS = [
-    (
-        ["tiering"],
-        since("failover"),
-        "a mirrored topic cannot be tiered, and a failover or a failback does not switch tiering on again",
-    ),
-]
-"""The checks that Rafka does not pass yet, the steps after which they fail, and what Rafka lacks."""
-
 
 def applies(check, step):
     if check.startswith("erased_"):
         return step in since("erasure")
     return (check, step) != ("exactly_once", "restore")  # A new snapshot delivers every row again.
-
-
-class Mismatch(AssertionError):
-    """The failure of a comparison, as opposed to the failure of a step."""
 
 
 class Journey:
@@ -81,11 +66,7 @@ def journey(tmp_path_factory):
 
 
 def case(step, check):
-    marks = [pytest.mark.long] if step in LONG_STEPS else []
-    for checks, steps, reason in LIMITATIONS:
-        if check in checks and step in steps:
-            marks.append(pytest.mark.xfail(reason=reason, raises=Mismatch, strict=True))
-    return pytest.param(step, check, marks=marks)
+    return pytest.param(step, check, marks=[pytest.mark.long] if step in LONG_STEPS else [])
 
 
 @pytest.mark.parametrize(
@@ -93,5 +74,4 @@ def case(step, check):
 )
 def test_the_shop_is_right_after_each_step(journey, step, check):
     observed, expected = journey.results_after(step)[check]
-    if observed != expected:
-        raise Mismatch(f"after {step}, {check} is\n{observed}\nand should be\n{expected}")
+    assert observed == expected

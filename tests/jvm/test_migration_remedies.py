@@ -85,6 +85,8 @@ def test_a_voter_keeps_its_vote_and_its_partitions_when_its_metadata_log_moves(t
     for node_id, node in nodes.items():
         servers = f"{moved.controller},{other.controller}"
         node.settings |= {"node.id": node_id, "controller.quorum.bootstrap.servers": servers}
+        # If Kafka unfences the broker before it learns of the new directory id, only this check elects a leader.
+        node.settings["leader.imbalance.check.interval.seconds"] = 1
         format_as(node, "--initial-controllers", voters)
     with other.beside():
         with moved.as_kafka():
