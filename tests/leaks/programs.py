@@ -193,8 +193,6 @@ def fork(step, rows, name):
     cluster = rows.cluster
     if "compact" in cluster.owner.admin.describe_configs(rows.topic)["cleanup.policy"].value:
         return restore(step, rows, name)  # a fork needs tiering, which a compacted topic cannot have
-    if rows.topic.startswith("east."):  # a mirrored topic cannot be tiered
-        cluster.run("mirror", "failover", "east", "--newest")
     cluster.run("topic", "config", rows.topic, "--set", "remote.storage.enable=true")
     cluster.run("topic", "fork", rows.topic, name)
     output = rows._replace(topic=name)
