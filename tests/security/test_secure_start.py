@@ -91,7 +91,7 @@ def test_the_manual_leads_back_in_after_the_loss_of_all_keys_and_passwords(tmp_p
         assert "Authentication failed" in command("user list", config=admin, code=1).stderr
     heading, page = re.search(r'follow "(.+)" in (\S+\.md)', (tmp_path / "output").read_text()).groups()
     section = (Path(__file__).parents[2] / page).read_text("utf-8").split(f"# {heading}\n")[1]
-    options, script = re.search(r"`rafka run (--set [^`]+)`.*?```text\n(.*?)```", section, re.DOTALL).groups()
+    options, script = re.search(r"`(--set [^`]+)`.*?```text\n(.*?)```", section, re.DOTALL).groups()
     with running(tmp_path / "data", *options.split()) as broker:
         path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
         variables = ENVIRONMENT | {"RAFKA_BOOTSTRAP": broker.bootstrap, "PATH": path}

@@ -35,7 +35,7 @@ def found(seeds: range, asked: Profile, time_ms: int = 2000) -> str:
 def test_every_library_client_works_under_faults() -> None:
     wanted = profile(compacts=True, silent_share=0.3, cleaner_backoff_ms=100, think_ms=60)
     done: dict[str, int] = {}
-    for seed in range(1, 13):
+    for seed in range(1, 25):
         outcome = run(seed, wanted, time_ms=1500)
         assert outcome.is_ok, (seed, outcome.violation)
         for what, count in outcome.checked.items():
