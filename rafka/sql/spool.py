@@ -222,7 +222,7 @@ class TopicSpool:
 
     def schemas(self) -> SourceSchemas:
         """Return what the sampled records say about their fields and keys."""
-        fields = {name for schema in self._declared for name in schema.names} - self._form.types.keys()
+        fields = {name for schema in self._declared for name in schema.names}
         columns = {field: name for name, field in self._fields().items()}
         key_fields = self._key_fields or ()
         key = [columns[field] for field in key_fields] if set(key_fields) <= columns.keys() else []

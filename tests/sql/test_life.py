@@ -217,6 +217,28 @@ def test_a_captured_table_keeps_its_key_and_types_until_a_view_cannot_follow(tmp
             assert cause in health.stdout
 
 
+def test_a_view_fails_if_a_column_is_dropped_whose_type_the_user_has_declared(tmp_path):
+    def state_and_error(name):
+        return next((row[2], row[6]) for row in sql(broker, "SHOW VIEWS") if row[0] == name)
+
+    create = "CREATE MATERIALIZED VIEW {} AS SELECT id, {} FROM latest(sales)"
+    with rafka.testing.broker() as broker:
+        broker.create_topic("sales", 1)
+        capture(broker, [(1, "9.50", b"{}")])
+        sql(broker, create.format("created", "total"), "--column", "total=DOUBLE")
+        sql(broker, create.format("altered", "total"))
+        sql(broker, "ALTER VIEW altered", "--column", "total=DECIMAL(38,2)")
+        sql(broker, create.format("early", "discount"), "--column", "discount=DOUBLE")
+        capture(broker, [(2, "1.00", b"{}")], total_name="price")
+        with running(broker, tmp_path):
+            until(
+                lambda: len(sql(broker, "FROM early")) == 2, "a column that no schema has had is not missed"
+            )
+            for name in ("created", "altered"):
+                until(lambda name=name: state_and_error(name)[0] == "failed", f"{name} stops")
+                assert "the column total of sales has been dropped or renamed" in state_and_error(name)[1]
+
+
 def test_a_query_that_treats_a_typed_column_as_text_is_told_the_cast():
     paid = "2026-01-31T10:00:00Z"
     with rafka.testing.broker() as broker:

@@ -132,7 +132,6 @@ def _with_declared(
         if known := schemas.get(table):
             schemas[table] = attrs.evolve(
                 known,
-                fields=[field for field in known.fields if field not in chosen],
                 guesses=[path for path in known.guesses if path[0] not in chosen],
                 inferred=[field for field in known.inferred if field not in chosen],
                 declared=sorted({*known.declared, *chosen}),
