@@ -28,7 +28,6 @@ _SHARED = [
     *calls("left right repeat substr substring", "code, 2"),
     *calls("lpad rpad", "code, 5, 'xy'"),
     *(
-        "round(pi(), 6)",
         "position('s' IN code)",
         "replace(code, 'o', '')",
         "concat(code, id)",
@@ -54,7 +53,7 @@ COMPARED = {
         *("age(placed, TIMESTAMP '2024-02-29 11:00')", "make_date(2026, 1, quantity)", "to_timestamp(stock)"),
         *("make_time(1, quantity, 2)::text", "make_timestamp(2026, 1, quantity, 1, 2, 3)"),
         *("array_append(ARRAY[id], quantity)", "array_prepend(quantity, ARRAY[id])", "array_cat(ARRAY[id], ARRAY[1])"),
-        "json_array_length(to_json(ARRAY[id, 1]))",
+        *("json_array_length(to_json(ARRAY[id, 1]))", "pi()"),
         *(f"{call} {_ROWS}" for call in calls("bit_and bit_or bit_xor array_agg", "stock")),
         *(f"{call} {_ROWS}" for call in calls("stddev variance", "weight")),
         *(f"{call} {_ROWS}" for call in (*calls("bool_and bool_or", "is_gift"), "string_agg(code, ',')")),
@@ -71,7 +70,7 @@ COMPARED = {
         *_SHARED,
         *calls("day dayname dayofmonth dayofyear last_day month monthname quarter weekofyear year", "due"),
         *calls("hour minute second", "placed"),
-        *("if(stock > 1, 1, 2)", "instr(code, 's')", "log2(quantity)", "upper(code)"),
+        *("if(stock > 1, 1, 2)", "instr(code, 's')", "log2(quantity)", "upper(code)", "round(pi(), 6)"),
     ],
 }  # fmt: skip
 _CHECKED_ELSEWHERE = {

@@ -27,6 +27,10 @@ except ModuleNotFoundError:  # those are the names in the previous release
     from rafka.common.formats.table_header import TableHeader
     from rafka.serdes.schemas.source import AVRO, SchemaSource
 
+    sys.modules["rafka.formats.table_header"] = sys.modules[
+        TableHeader.__module__
+    ]  # for that release's tests
+
 IS_STAGED = "partitions" in signature(ViewPlanner).parameters
 """Whether this is a release that runs a view in several tasks."""
 FIELDS = {"k": "BIGINT", "s": "VARCHAR", "d": "DECIMAL(38,2)", "f": "DOUBLE", "t": "TIMESTAMP", "tags": "VARCHAR[]"}  # fmt: skip
