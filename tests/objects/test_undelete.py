@@ -299,7 +299,8 @@ def test_an_interrupted_undelete_goes_on_where_it_stopped(site, monkeypatch, set
     assert len(sent) == 4
     assert site.records(name) == [record | {"topic": name} for record in before]
     key = "remote.storage.enable" if key == "diskless.enable" else key
-    assert site.admin.describe_configs(name)[key].value == text
+    shown = "true" if text == "no-erasure" else text
+    assert site.admin.describe_configs(name)[key].value == shown
     if key == "remote.storage.enable":
         site.admin.alter_configs(name, {"local.retention.ms": "100"})
         first_file = site.nodes[0].directory / f"{name}-0" / f"{0:020d}.log"
