@@ -64,7 +64,7 @@ REPAIRED = "repaired"
 _CENTS = "round(total / 1.2, 2)", REPAIRED
 _PER_PAIR = "SELECT id - id % 2 AS pair, {} AS x FROM orders GROUP BY 1"
 _AVERAGE = _PER_PAIR.format("round(avg(total), 2)"), REPAIRED
-_ESCAPED = r"WHERE code LIKE 'a\_b'", REPAIRED
+_ESCAPED = r"WHERE concat(code, '_', id) LIKE '%o\_%'", REPAIRED
 _WITH_ARRAYS = "SELECT id FROM (SELECT id, CASE WHEN is_gift THEN ARRAY[1, 2] END AS ids FROM orders) t WHERE"
 EXAMPLES = {
     Difference.DECIMAL_DIVISION: {POSTGRES: _CENTS, MYSQL: _CENTS},
