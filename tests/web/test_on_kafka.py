@@ -39,15 +39,19 @@ def check_console(cluster):
         commit(cluster, "g", {("t", 0): 1})
         assert [row[:2] for row in console.go("/topics/t/groups").rows] == [["g", "1"]]
         until(lambda: "Status Healthy" in console.go("/").text, "the cluster is healthy")
+        statuses = {}
         for path in VIEWS.keys() - {
             "/schema",
             "/connector",
+            "/jobs/{application}",
             "/pipeline",
             "/login/oidc",
             "/login/oidc/callback",
         }:
-            page = console.go(path.format(topic="t", partition=0, offset=0, broker=1), id="g")
-            assert page.status == 200, (path, page.text)
+            topic = "t.dlq" if path.startswith("/dead-letters") else "t"
+            page = console.go(path.format(topic=topic, partition=0, offset=0, broker=1), id="g")
+            statuses[path] = page.status
+        assert {path: status for path, status in statuses.items() if status != 200} == {}
 
 
 @pytest.mark.long
