@@ -103,6 +103,8 @@ class _Row(Struct, omit_defaults=True):
     is_cancelled: bool = False
     is_published: bool = False
     expires_ms: int = 0
+    lost_ms: int = 0
+    """When its record last ran out of deliveries. Dead letters may be read before the events that preceded them."""
 
 
 class _Gate(Struct):
@@ -167,11 +169,13 @@ class Dispatcher:
                 self._on_announced(event)
         self._settle()
 
-    def take_lost_job(self, job: JobRecord, now_ms: int) -> None:
-        """End a job that the broker has made a dead letter because it had no deliveries left."""
+    def take_lost_job(self, job: JobRecord, lost_ms: int, now_ms: int) -> None:
+        """End a job that the broker has made a dead letter at `lost_ms`, because it had no deliveries left."""
         self._now_ms = now_ms
-        row = self._row(job.id)
-        if row is None or row.stage is _Stage.RELEASED:
+        row = self._row(job.id) or _direct_row(job.id)
+        row.lost_ms = max(row.lost_ms, lost_ms)
+        self._store.put(job.id.encode(), encode(row))
+        if row.stage is _Stage.RELEASED:
             self._on_ended(
                 Ended(job.id, job.task, job.attempt, job.ticket, JobState.DEAD, 0, now_ms, error=LOST)
             )
@@ -211,13 +215,14 @@ class Dispatcher:
 
     def _on_started(self, event: Started) -> None:
         row = self._row(event.id) or _direct_row(event.id)
-        if self._is_awaited(row, event):
+        # A direct job's ticket is its record's time. No end follows the start of a record that has been lost since.
+        is_lost = row.job is None and 0 < event.ticket <= row.lost_ms
+        if self._is_awaited(row, event) and not is_lost:
             row.stage = _Stage.RELEASED
             row.status = status_after(row.status, event)
             self._return_rate_permit_later(row)
-        self._save(
-            row
-        )  # a look-up applies the events after the published status, so even an ignored one is noted
+        # A look-up applies the events after the published status, so even an ignored one is noted.
+        self._save(row)
 
     def _on_ended(self, event: Ended) -> None:
         row = self._row(event.id) or _direct_row(event.id)

@@ -55,7 +55,7 @@ def _operator(topics: JobTopics, now_ms: Callable[[], int], wiring: Wiring) -> l
         if origin is not None and "rejected" not in origin.reason:
             with suppress(*UNREADABLE):
                 job = queued_job(value, origin.topic, origin.partition, origin.offset)
-                dispatcher.take_lost_job(job, now_ms())
+                dispatcher.take_lost_job(job, context.row[3], now_ms())
 
     dispatcher = Dispatcher(wiring.store.raw, topics, emit)
     context.on_tick.append(lambda _: dispatcher.tick(now_ms()))

@@ -158,8 +158,8 @@ class JobWorld:
         self.judge = Judge()
         self.queue: list[QueuedRecord] = []
         self.events: list[bytes] = []
-        self.lost: list[bytes] = []
-        """The dead letters of the jobs without deliveries left."""
+        self.lost: list[tuple[bytes, int]] = []
+        """The dead letters of the jobs without deliveries left, and their times."""
         self.letters: list[bytes] = []
         """All dead letters that have not been redriven."""
         self.states: dict[str, JobStatus] = {}
@@ -312,8 +312,8 @@ class JobWorld:
                 self.dispatcher.take_event(decode_event(value), self.event_offset, self.now_ms)
                 self.event_offset += 1
         if not self.has_faults or self.chance.random() < 0.5:
-            for value in self.lost[self.lost_offset :]:
-                self.dispatcher.take_lost_job(decode_job(value), self.now_ms)
+            for value, lost_ms in self.lost[self.lost_offset :]:
+                self.dispatcher.take_lost_job(decode_job(value), lost_ms, self.now_ms)
             self.lost_offset = len(self.lost)
         self.dispatcher.tick(self.now_ms)
 
@@ -359,7 +359,7 @@ class JobWorld:
         if record.deliveries >= DELIVERIES:
             self.judge.crashed.add(decode_job(record.value).id)
             self.queue.remove(record)
-            self.lost.append(record.value)
+            self.lost.append((record.value, self.now_ms))
             self.letters.append(record.value)
 
     def _work(self, *, knows_all: bool) -> Iterator[None]:

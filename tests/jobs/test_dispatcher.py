@@ -2,11 +2,22 @@
 
 from datetime import datetime
 from decimal import Decimal
+from itertools import combinations
 from typing import Any
 
 import pytest
 
-from rafka.client.jobs.records import Announced, Ended, Enqueued, JobRecord, JobState, decode_job, queued_job
+from rafka.client.jobs.records import (
+    Announced,
+    Ended,
+    Enqueued,
+    JobRecord,
+    JobState,
+    Started,
+    decode_job,
+    decode_status,
+    queued_job,
+)
 from rafka.jobs import Jobs
 from rafka.jobs.deliveries import JobDelivery
 from rafka.jobs.dispatcher import Dispatcher, Output
@@ -14,14 +25,17 @@ from rafka.streams.stores import MemoryStore
 
 
 class Dispatched:
-    """A dispatcher, and the jobs that it has put into the queue."""
+    """A dispatcher, the jobs that it has put into the queue, and the states that it has published."""
 
     def __init__(self, jobs: Jobs) -> None:
         self.released: list[JobRecord] = []
+        self.states: list[JobState] = []
 
         def note(output: Output) -> None:
             if output.topic == jobs.topics.queue:
                 self.released.append(decode_job(output.value or b""))
+            elif output.topic == jobs.topics.states:
+                self.states.append(decode_status(output.value or b"").state)
 
         self.dispatcher = Dispatcher(MemoryStore(), jobs.topics, note)
 
@@ -70,6 +84,31 @@ def test_another_clients_repeated_id_runs_once() -> None:
         assert handed_over is not None
         run.dispatcher.take_event(handed_over, offset, 11)
     assert len(run.released) == 1
+
+
+@pytest.mark.parametrize(
+    ("events", "letter_times"),
+    [
+        ([Started("j", "t", 1, 10, 11)], [15]),
+        ([Started("j", "t", 1, 10, 11), Started("j", "t", 1, 20, 21)], [15, 25]),
+        ([Ended("j", "t", 1, 10, JobState.DEAD), Started("j", "t", 1, 20, 21)], [25]),
+    ],
+    ids=["lost", "lost twice", "failed and then lost"],
+)
+def test_a_lost_job_is_dead_in_whichever_order_its_letters_and_events_are_read(events, letter_times) -> None:
+    """The job is enqueued at 10, and maybe redriven at 20. A last redrive at 30 lets it run again."""
+    count = len(events) + len(letter_times)
+    for letter_places in combinations(range(count), len(letter_times)):
+        run = Dispatched(Jobs("a"))
+        unread_events, unread_times = iter(events), iter(letter_times)
+        for place in range(count):
+            if place in letter_places:
+                run.dispatcher.take_lost_job(JobRecord("t", id="j", is_direct=True), next(unread_times), 40)
+            else:
+                run.dispatcher.take_event(next(unread_events), place, 40)
+        assert run.states[-1] is JobState.DEAD, letter_places
+        run.dispatcher.take_event(Started("j", "t", 1, 30, 31), count, 40)
+        assert run.states[-1] is JobState.RUNNING, letter_places
 
 
 def test_the_times_of_a_schedule_do_not_pile_up_while_no_job_can_start() -> None:
