@@ -270,6 +270,8 @@ _IN_NESTED = (
         per_customer("avg(prep)"),
         "SELECT id, avg(prep) FILTER (WHERE is_gift) OVER (PARTITION BY quantity) FROM orders",
         "SELECT id, ratio = 0.1, ratio * quantity, 1 - ratio, avg(ratio) OVER (PARTITION BY customer) FROM orders",
+        "SELECT customer, avg(ratio) FILTER (WHERE ratio IS NOT NULL AND is_gift) FROM orders GROUP BY 1",
+        "SELECT id, avg(weight) OVER (PARTITION BY ratio) FROM orders",
         "WHERE code ILIKE 'é%' OR code NOT ILIKE '%o\\_%' AND email IN ('BOB@x.org')",
         "SELECT id, " + ", ".join(f"to_char(placed, '{pattern}')" for pattern in _TIMES) + " FROM orders",
         *(

@@ -9,7 +9,7 @@ arise in a query.
 """
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from rafka.common.formats.column_traits import MYSQL, POSTGRES, Parameter, Trait
 from rafka.sql.conversions import SEES_PADDING
@@ -125,6 +125,13 @@ def operands_of(node: Expression) -> list[Expression]:
     return operands
 
 
+def _arguments_among(node: Expression, parts: Iterable[Expression]) -> list[Expression]:
+    """Return a node's children without those in a call's FILTER, ORDER BY and OVER."""
+    if isinstance(node, FunctionCall | WindowCall):
+        return [argument.expression for argument in node.written_arguments]
+    return list(parts)
+
+
 class ExpressionCheck:
     """Checks the operations of one query. `text` is the query as the user wrote it.
 
@@ -201,10 +208,8 @@ class ExpressionCheck:
             operands = _outcomes_of(node)
         elif name not in _ALL_COPIED | _OF_ONE_TYPE:
             return result
-        elif isinstance(node, FunctionCall | WindowCall):
-            operands = [argument.expression for argument in node.written_arguments]
         else:
-            operands = list(parts)
+            operands = _arguments_among(node, parts)
         coarse, kind = too_coarse([parts[operand] for operand in operands])
         for index in coarse:
             self._findings.rewrite(Difference.FEWER_PLACES, operands[index], repairs.cast_to(kind))
@@ -214,7 +219,8 @@ class ExpressionCheck:
         self, node: Expression, parts: Mapping[Expression, SqlValue]
     ) -> Mapping[Expression, SqlValue]:
         """Repair the 4-byte floats that the database widens to 8 bytes, as it does beside any other kind of number."""
-        narrow = [part for part, value in parts.items() if Trait.FLOAT32 in value.traits]
+        operands = _arguments_among(node, parts)
+        narrow = [part for part in operands if Trait.FLOAT32 in parts[part].traits]
         if not narrow or any(parts[part].type_name != "DOUBLE" for part in narrow):
             return parts
         name = operation_of(node)
@@ -224,7 +230,7 @@ class ExpressionCheck:
             and len(narrow) < len(parts)
             and all(value.literal is None for value in parts.values())
         )
-        is_average = name == "avg" and len(parts) == 1
+        is_average = name == "avg" and len(operands) == 1
         if not (is_mixed or is_average):
             return parts
         self._findings.rewrite(Difference.FLOAT32, narrow[0], repairs.wrapped("{}::REAL::DOUBLE"))
