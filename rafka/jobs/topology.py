@@ -50,6 +50,7 @@ def _operator(topics: JobTopics, now_ms: Callable[[], int], wiring: Wiring) -> l
             dispatcher.take_event(event, offset, now_ms())
 
     def push_letter(_key: object, value: bytes | None, _time: int) -> None:
+        assert context.row is not None
         origin = origin_of(context.headers)
         # A worker rejects a job only after it has reported the job's end.
         if origin is not None and "rejected" not in origin.reason:
