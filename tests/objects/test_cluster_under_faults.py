@@ -1,6 +1,8 @@
 """Clusters of three real nodes keep topics and a backup in an S3 server, while nodes, disks and the store fail."""
 
+import json
 import os
+import time
 from contextlib import ExitStack, closing
 
 import pytest
@@ -178,6 +180,12 @@ def test_disks_that_fill_while_the_store_is_away_are_freed_and_lose_nothing(s3, 
         verify_backup(cluster, store)
 
 
+def has_point_since(cluster, since_s):
+    described = json.loads(output_of("mirror", "describe", "dr", "--json", "-b", cluster.bootstrap))
+    age_s = described["point_age_seconds"]
+    return age_s is not None and age_s < time.monotonic() - since_s
+
+
 def test_a_mirror_under_faults_fails_over_and_back_with_whole_transactions(s3, tmp_path):
     topics = ["ordinary", "tiered"]
     places = places_of(topics)
@@ -200,8 +208,10 @@ def test_a_mirror_under_faults_fails_over_and_back_with_whole_transactions(s3, t
             cluster(*command.split())
             at_east.transact([b"%d.%d" % (number, count) for count in range(50)])
             at_east.transact([b"aborted"], commits=False)
+        written_s = time.monotonic()
         committed_values(west, places, at_east.committed[-1])
         until(lambda: are_tiered(west), "the copy is in its own store", 3 * PATIENCE)
+        until(lambda: has_point_since(west, written_s), "the mirror has a consistent point", 3 * PATIENCE)
         output_of("mirror", "pause", "dr", "-b", west.bootstrap)
         at_east.transact([b"never copied"])
         east("down")
