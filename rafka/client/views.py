@@ -132,7 +132,7 @@ class SourceSchemas:
     """What the records of a source declared about their fields when a continuous query was created."""
 
     fields: list[str]
-    """The fields of the schemas or table headers, which gave the column types unless those are `declared`."""
+    """The fields that the schemas or table headers had. Their types came from there too, except those in `declared`."""
     fingerprints: list[str]
     """A digest of each schema that was in use."""
     key: list[str]

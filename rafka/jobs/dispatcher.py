@@ -215,7 +215,7 @@ class Dispatcher:
 
     def _on_started(self, event: Started) -> None:
         row = self._row(event.id) or _direct_row(event.id)
-        # A direct job's ticket is its record's time. No end follows the start of a record that has been lost since.
+        # A direct job's ticket is its record's timestamp. If that record was lost later, nobody will report its end.
         is_lost = row.job is None and 0 < event.ticket <= row.lost_ms
         if self._is_awaited(row, event) and not is_lost:
             row.stage = _Stage.RELEASED
