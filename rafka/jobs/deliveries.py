@@ -42,10 +42,11 @@ def _count_limits(job: JobRecord) -> int:
 
 
 class JobDelivery:
-    """A job that a worker holds. `timestamp` is that of its record."""
+    """A job that a worker holds. `offset` and `timestamp` are those of its record."""
 
-    def __init__(self, job: JobRecord, timestamp: int) -> None:
+    def __init__(self, job: JobRecord, offset: int, timestamp: int) -> None:
         self.job = job
+        self._offset = offset
         self.ticket = job.ticket or max(timestamp, 0)
         self.started_ms = 0
         self._is_redriven = job.ticket not in (0, timestamp)
@@ -56,7 +57,9 @@ class JobDelivery:
 
     @property
     def started(self) -> Started:
-        return Started(self.job.id, self.job.task, self.job.attempt, self.ticket, self.started_ms)
+        return Started(
+            self.job.id, self.job.task, self.job.attempt, self.ticket, self.started_ms, self._offset
+        )
 
     def without_running(self, task: tuple[TaskPolicy, TaskSignature] | None, now_ms: int) -> Ended | None:
         """Return the event for a job that this worker must not run now, or None if it may."""

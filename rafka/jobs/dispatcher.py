@@ -103,8 +103,8 @@ class _Row(Struct, omit_defaults=True):
     is_cancelled: bool = False
     is_published: bool = False
     expires_ms: int = 0
-    lost_ms: int = 0
-    """When its record last ran out of deliveries. Dead letters may be read before the events that preceded them."""
+    lost_offsets: list[int] = []
+    """Its records that ran out of deliveries. A dead letter may be read before the events that preceded it."""
 
 
 class _Gate(Struct):
@@ -169,11 +169,11 @@ class Dispatcher:
                 self._on_announced(event)
         self._settle()
 
-    def take_lost_job(self, job: JobRecord, lost_ms: int, now_ms: int) -> None:
-        """End a job that the broker has made a dead letter at `lost_ms`, because it had no deliveries left."""
+    def take_lost_job(self, job: JobRecord, offset: int, now_ms: int) -> None:
+        """End a job whose record, at an offset of its queue, has run out of deliveries and become a dead letter."""
         self._now_ms = now_ms
         row = self._row(job.id) or _direct_row(job.id)
-        row.lost_ms = max(row.lost_ms, lost_ms)
+        row.lost_offsets.append(offset)
         self._store.put(job.id.encode(), encode(row))
         if row.stage is _Stage.RELEASED:
             self._on_ended(
@@ -215,8 +215,7 @@ class Dispatcher:
 
     def _on_started(self, event: Started) -> None:
         row = self._row(event.id) or _direct_row(event.id)
-        # A direct job's ticket is its record's timestamp. If that record was lost later, nobody will report its end.
-        is_lost = row.job is None and 0 < event.ticket <= row.lost_ms
+        is_lost = row.job is None and event.offset in row.lost_offsets  # nobody will report its end
         if self._is_awaited(row, event) and not is_lost:
             row.stage = _Stage.RELEASED
             row.status = status_after(row.status, event)

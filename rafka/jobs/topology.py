@@ -50,13 +50,12 @@ def _operator(topics: JobTopics, now_ms: Callable[[], int], wiring: Wiring) -> l
             dispatcher.take_event(event, offset, now_ms())
 
     def push_letter(_key: object, value: bytes | None, _time: int) -> None:
-        assert context.row is not None
         origin = origin_of(context.headers)
         # A worker rejects a job only after it has reported the job's end.
         if origin is not None and "rejected" not in origin.reason:
             with suppress(*UNREADABLE):
                 job = queued_job(value, origin.topic, origin.partition, origin.offset)
-                dispatcher.take_lost_job(job, context.row[3], now_ms())
+                dispatcher.take_lost_job(job, origin.offset, now_ms())
 
     dispatcher = Dispatcher(wiring.store.raw, topics, emit)
     context.on_tick.append(lambda _: dispatcher.tick(now_ms()))

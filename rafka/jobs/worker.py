@@ -141,7 +141,7 @@ class JobWorker:
             _LOG.error("%s at offset %d: %s", record.topic, record.offset, message)
             raise RejectJob(JobException("ValueError", message, "")) from None
         job.priority = self._priorities[record.topic]
-        delivery = JobDelivery(job, record.timestamp)
+        delivery = JobDelivery(job, record.offset, record.timestamp)
         task, now_ms = self._tasks.get(job.task), self._client.now_ms
         ended = delivery.without_running(None if task is None else (task.policy, task.signature), now_ms())
         if job.id in self._cancelled and not (ended and ended.is_redriven):

@@ -11,7 +11,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from itertools import pairwise
+from itertools import count, pairwise
 from random import Random
 from typing import Any, Final
 
@@ -68,6 +68,7 @@ def application() -> Jobs:
 class QueuedRecord:
     value: bytes
     timestamp: int
+    offset: int = field(default_factory=count().__next__)
     deliveries: int = 0
     holder: object = None
 
@@ -118,8 +119,8 @@ class Judge:
                 )
             if run.task == "gather":
                 assert run.args["results"] == self.gathered[run.job_id], f"wrong results: {run}"
-        for (job_id, _), count in self.releases.items():
-            assert count <= 1 or job_id in self.excused, f"released twice: {job_id}"
+        for (job_id, _), releases in self.releases.items():
+            assert releases <= 1 or job_id in self.excused, f"released twice: {job_id}"
         self._check_keys()
         self._check_rates()
 
@@ -159,7 +160,7 @@ class JobWorld:
         self.queue: list[QueuedRecord] = []
         self.events: list[bytes] = []
         self.lost: list[tuple[bytes, int]] = []
-        """The dead letters of the jobs without deliveries left, and their times."""
+        """The dead letters of the jobs without deliveries left, and the offsets of their records."""
         self.letters: list[bytes] = []
         """All dead letters that have not been redriven."""
         self.states: dict[str, JobStatus] = {}
@@ -312,8 +313,8 @@ class JobWorld:
                 self.dispatcher.take_event(decode_event(value), self.event_offset, self.now_ms)
                 self.event_offset += 1
         if not self.has_faults or self.chance.random() < 0.5:
-            for value, lost_ms in self.lost[self.lost_offset :]:
-                self.dispatcher.take_lost_job(decode_job(value), lost_ms, self.now_ms)
+            for value, offset in self.lost[self.lost_offset :]:
+                self.dispatcher.take_lost_job(decode_job(value), offset, self.now_ms)
             self.lost_offset = len(self.lost)
         self.dispatcher.tick(self.now_ms)
 
@@ -359,7 +360,7 @@ class JobWorld:
         if record.deliveries >= DELIVERIES:
             self.judge.crashed.add(decode_job(record.value).id)
             self.queue.remove(record)
-            self.lost.append((record.value, self.now_ms))
+            self.lost.append((record.value, record.offset))
             self.letters.append(record.value)
 
     def _work(self, *, knows_all: bool) -> Iterator[None]:
@@ -387,7 +388,7 @@ class JobWorld:
     def _handle(self, record: QueuedRecord, *, knows_all: bool) -> Any:
         """Do as `JobWorker` does, and return whether the record is rejected."""
         job = decode_job(record.value)
-        delivery, task = JobDelivery(job, record.timestamp), self.jobs.tasks[job.task]
+        delivery, task = JobDelivery(job, record.offset, record.timestamp), self.jobs.tasks[job.task]
         known = (task.policy, task.signature) if knows_all or job.task != "newer" else None
         ended = delivery.without_running(known, self.now_ms)
         if job.id in self.cancels and not (ended and ended.is_redriven):

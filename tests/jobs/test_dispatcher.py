@@ -13,7 +13,6 @@ from rafka.client.jobs.records import (
     Enqueued,
     JobRecord,
     JobState,
-    Started,
     decode_job,
     decode_status,
     queued_job,
@@ -80,34 +79,39 @@ def test_another_clients_repeated_id_runs_once() -> None:
     for offset in range(2):
         job = queued_job(b'{"task": "receipt", "id": "order-1"}', jobs.topics.queue, 0, offset)
         # The second record has the timestamp with which the dispatcher releases the first.
-        handed_over = JobDelivery(job, 10 + offset).without_running((task.policy, task.signature), 11)
+        handed_over = JobDelivery(job, offset, 10 + offset).without_running((task.policy, task.signature), 11)
         assert handed_over is not None
         run.dispatcher.take_event(handed_over, offset, 11)
     assert len(run.released) == 1
 
 
+def start_of(offset, timestamp):
+    return JobDelivery(JobRecord("t", id="j", is_direct=True), offset, timestamp).started
+
+
 @pytest.mark.parametrize(
-    ("events", "letter_times"),
+    ("events", "lost_offsets"),
     [
-        ([Started("j", "t", 1, 10, 11)], [15]),
-        ([Started("j", "t", 1, 10, 11), Started("j", "t", 1, 20, 21)], [15, 25]),
-        ([Ended("j", "t", 1, 10, JobState.DEAD), Started("j", "t", 1, 20, 21)], [25]),
+        ([start_of(1, 10)], [1]),
+        ([start_of(1, 10), start_of(2, 20)], [1, 2]),
+        ([Ended("j", "t", 1, 10, JobState.DEAD), start_of(2, 20)], [2]),
+        ([start_of(1, 60_000)], [1]),
     ],
-    ids=["lost", "lost twice", "failed and then lost"],
+    ids=["lost", "lost twice", "failed and then lost", "the producer's clock is ahead"],
 )
-def test_a_lost_job_is_dead_in_whichever_order_its_letters_and_events_are_read(events, letter_times) -> None:
-    """The job is enqueued at 10, and maybe redriven at 20. A last redrive at 30 lets it run again."""
-    count = len(events) + len(letter_times)
-    for letter_places in combinations(range(count), len(letter_times)):
+def test_a_lost_job_is_dead_in_whichever_order_its_letters_and_events_are_read(events, lost_offsets) -> None:
+    """The job is enqueued at offset 1, and maybe redriven to 2. A last redrive, to 3, lets it run again."""
+    count = len(events) + len(lost_offsets)
+    for letter_places in combinations(range(count), len(lost_offsets)):
         run = Dispatched(Jobs("a"))
-        unread_events, unread_times = iter(events), iter(letter_times)
+        unread_events, unread_offsets = iter(events), iter(lost_offsets)
         for place in range(count):
             if place in letter_places:
-                run.dispatcher.take_lost_job(JobRecord("t", id="j", is_direct=True), next(unread_times), 40)
+                run.dispatcher.take_lost_job(JobRecord("t", id="j", is_direct=True), next(unread_offsets), 40)
             else:
                 run.dispatcher.take_event(next(unread_events), place, 40)
         assert run.states[-1] is JobState.DEAD, letter_places
-        run.dispatcher.take_event(Started("j", "t", 1, 30, 31), count, 40)
+        run.dispatcher.take_event(start_of(3, 30), count, 40)
         assert run.states[-1] is JobState.RUNNING, letter_places
 
 

@@ -156,6 +156,8 @@ class Started(_Event):
     attempt: _Count
     ticket: _Time
     started_ms: _Time
+    offset: int
+    """Where the record is in its queue. A dead letter names this, but not the ticket."""
 
 
 class Ended(_Event):
