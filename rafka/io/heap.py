@@ -38,7 +38,7 @@ def managed_heap() -> Iterator[None]:
     """Look after the heap during the block, unless the broker is a guest in another program."""
     stopped = threading.Event()
     if threading.current_thread() is threading.main_thread() and platform.startswith("linux"):
-        _share_one_arena()
+        share_one_arena()
         with suppress(RuntimeError):  # no thread can be started
             threading.Thread(target=_watch, args=(stopped,), name="heap", daemon=True).start()
     try:
@@ -47,8 +47,9 @@ def managed_heap() -> Iterator[None]:
         stopped.set()
 
 
-def _share_one_arena() -> None:
-    if "MALLOC_ARENA_MAX" not in os.environ:
+def share_one_arena() -> None:
+    """Let the threads that start from now on allocate from the main heap."""
+    if platform.startswith("linux") and "MALLOC_ARENA_MAX" not in os.environ:
         with suppress(OSError, ImportError, AttributeError):  # only glibc has the function
             libc().mallopt(M_ARENA_MAX, 1)
 
