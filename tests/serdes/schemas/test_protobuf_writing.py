@@ -1,6 +1,7 @@
 """The quick way to build a Protobuf message gives what the library's JSON parser gives."""
 
 import math
+import warnings
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -75,7 +76,9 @@ USUAL = {
 
 def require_as_parsed(value):
     if (message := usual_message(value, DESCRIPTOR)) is not None:
-        parsed = json_format.ParseDict(value, type(message)())
+        # From Python 3.15 on, the parser warns about standard base64, which Rafka itself never passes to it.
+        with warnings.catch_warnings(action="ignore", category=FutureWarning):
+            parsed = json_format.ParseDict(value, type(message)())
         assert message.SerializeToString(deterministic=True) == parsed.SerializeToString(deterministic=True)
     return message
 
