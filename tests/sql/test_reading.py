@@ -339,7 +339,9 @@ def test_the_console_shows_stale_rows_on_request_and_a_large_view_by_pages(monke
 @pytest.mark.skipif(sys.platform != "linux", reason="reads unnamed files through /proc")
 def test_an_open_reader_writes_no_row_to_a_file_once_its_view_is_encrypted(monkeypatch):
     def on_disk(text):
-        files = [path for path in Path("/proc/self/fd").iterdir() if "etilqs" in str(path.resolve())]
+        files = [
+            path for path in Path("/proc/self/fd").iterdir() if path.resolve().name.endswith("(deleted)")
+        ]
         return any(text.encode() in path.read_bytes() for path in files)
 
     def write(prefix):
