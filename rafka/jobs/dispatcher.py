@@ -104,7 +104,7 @@ class _Row(Struct, omit_defaults=True):
     is_published: bool = False
     expires_ms: int = 0
     lost_offsets: list[int] = []
-    """Its records that ran out of deliveries. A dead letter may be read before the events that preceded it."""
+    """The queue offsets at which the job ran out of deliveries. Its `Started` may be read after its dead letter."""
 
 
 class _Gate(Struct):
@@ -215,7 +215,8 @@ class Dispatcher:
 
     def _on_started(self, event: Started) -> None:
         row = self._row(event.id) or _direct_row(event.id)
-        is_lost = row.job is None and event.offset in row.lost_offsets  # nobody will report its end
+        # No worker will report the end of a record that has become a dead letter, so the job must stay dead.
+        is_lost = row.job is None and event.offset in row.lost_offsets
         if self._is_awaited(row, event) and not is_lost:
             row.stage = _Stage.RELEASED
             row.status = status_after(row.status, event)

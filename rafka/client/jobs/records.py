@@ -157,7 +157,7 @@ class Started(_Event):
     ticket: _Time
     started_ms: _Time
     offset: int
-    """Where the record is in its queue. A dead letter names this, but not the ticket."""
+    """The offset of the job's record in its queue. It links this event to a dead letter, which has no ticket."""
 
 
 class Ended(_Event):
